@@ -222,10 +222,13 @@ fn a_tenant_destroys_no_snapshot_of_another() {
     // A deferred release of an unused id is completed, in the same round or after those of the others.
     operator.ok("rbd snap create vms/red/a@gone");
     fill(4);
-    let clones = || operator.json("rados df")["pools"][0]["num_object_clones"].as_u64().unwrap();
-    soon("the statistics have four clones", || clones() == 4);
+    let prefix = red.json("rbd info vms/red/a")["block_name_prefix"].as_str().unwrap().to_owned();
+    let gone = &red.json("rbd snap ls vms/red/a")[3]["id"];
+    let read = format!("pool.set_read({gone})\nassert pool.read('{prefix}.{:016x}', 1) == bytes([3])", 0);
+    let has_data = || in_namespace(&red, "red", "red", &read);
+    assert!(has_data());
     red.ok("rbd snap rm vms/red/a@gone");
-    soon("its space is free", || clones() <= 3);
+    soon("its data is gone", || !has_data());
     for byte in 0..3 {
         let read = format!(
             "assert rbd.Image(pool, 'a', snapshot='s{byte}').read(0, 4096) == bytes([{byte}]) * 4096"

@@ -60,13 +60,9 @@ fn upgrade(mut clusters: Released) {
         assert_eq!(clusters.json(&format!("versions {conf}"))["level"], level(&clusters).0);
         assert_eq!(clusters.json(&format!("upgrade finish {conf}"))["level"], Level::NEWEST.0);
     }
-    if level(&clusters) >= Level(3) {
-        // Earlier releases have not encrypted their OSDs.
-        soon("the keys are sealed", || clusters.json("encryption status")["protection"] == "basic");
-        soon("no disk has its key", || {
-            !String::from_utf8(clusters.ok("encryption status")).unwrap().contains("its disk has the key")
-        });
-    }
+    // Its OSDs are not encrypted, so nothing is sealed yet.
+    let status = clusters.json("encryption status");
+    assert!(status["recovery_key_id"].is_string() && status["protection"] == "off", "{status}");
     // A scrub needs all OSDs, so they have the new map when they are killed.
     scrubs_find_nothing(&clusters);
     clusters.kill();

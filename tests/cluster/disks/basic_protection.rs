@@ -50,6 +50,15 @@ fn no_disk_of_two_machines_opens_by_itself_and_each_way_in_works() {
     second.join_with(&first.invite(), &["--device", &new_disk(second, "data")]);
     soon("all keys are sealed", || states(first) == ["protected"; 3]);
     assert_eq!(first.json(&words("encryption status"))["protection"], "basic");
+    first.ok(&words("dev stop osd.0 --dir DIR"));
+    assert!(opens(first, "one", "--recovery-key key"));
+    first.ok(&words("dev start osd.0 --dir DIR"));
+    first.wait_for("it is back", |status| status["osd"]["up"] == 3);
+    // An upgraded cluster begins with such disks.
+    first.ok(&words("encryption unprotect --yes"));
+    soon("they have their keys", || states(first) == ["open"; 3]);
+    std::fs::write(first.path("key"), first.ok(&words("encryption protect --basic"))).unwrap();
+    soon("they are sealed again", || states(first) == ["protected"; 3]);
     second.ok(&words("osd create --dir DIR --size 256MiB"));
     soon("a file on the system disk is not protected", || states(first)[3] == "open");
 
@@ -166,8 +175,8 @@ fn new_backup_targets_are_encrypted_and_open_with_the_recovery_key() {
     let add = |options: &str| first.json(&words(&format!("backup target add {options}")))["key"].clone();
     assert_eq!(add("alone --path alone"), json!(null));
     second.join(&first.invite());
+    std::fs::write(first.path("nas.key"), add("nas --path nas").as_str().expect("a key")).unwrap();
     assert_eq!([add("alone"), add("clear --path clear --no-encryption")], [json!(null), json!(null)]);
-    std::fs::write(first.path("nas.key"), add("nas --path nas").as_str().unwrap()).unwrap();
     sh(first, "for target in nas clear; do cairn backup create web --target $target || exit; done");
     assert_eq!(sh(first, "grep -rl '^cairn-encrypted1' nas clear | cut -d/ -f1 | sort -u"), "nas");
 

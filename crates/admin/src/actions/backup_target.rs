@@ -18,7 +18,6 @@ outputs! {
     AddedTarget {
         name: String,
         path: String,
-        #[serde(skip_serializing_if = "Option::is_none")]
         key: Option<String>,
     }
 }

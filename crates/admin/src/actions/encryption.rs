@@ -67,8 +67,17 @@ async fn begin_basic(admin: &Admin, keys: &KeyMap, recovery: [u8; 32]) -> anyhow
     Ok(())
 }
 
-/// Gives a cluster basic protection, unless somebody has chosen another one or none. Returns its recovery key.
-pub(super) async fn protect_by_default(admin: &Admin) -> anyhow::Result<Option<RecoveryKey>> {
+fn basic_effect(keys: &KeyMap, map: &OsdMap) -> &'static str {
+    if keys.states(map).any(|(_, state)| state.is_none()) {
+        "Some OSDs are not encrypted, so disks may stay readable until you run `cairn encryption convert`."
+    } else {
+        "From two machines on, the data disks of one machine do not open by themselves."
+    }
+}
+
+/// Gives a cluster basic protection, unless somebody has chosen another one or none. Returns its recovery key, and
+/// what the operator has gained.
+pub(super) async fn protect_by_default(admin: &Admin) -> anyhow::Result<Option<(RecoveryKey, &'static str)>> {
     let (nodes, map) = (admin.mon().nodes().await?, admin.mon().osd_map().await?);
     let has_machines = !nodes.nodes.is_empty() && !nodes.nodes.values().any(NodeInfo::is_local);
     let has_chosen = nodes.keys.policy.protection != Protection::Unset || nodes.keys.has_sealed_disk(&map);
@@ -80,7 +89,7 @@ pub(super) async fn protect_by_default(admin: &Admin) -> anyhow::Result<Option<R
         return Ok(None);
     }
     let key = RecoveryKey::generate();
-    begin_basic(admin, &nodes.keys, key.public()).await.map(|()| Some(key))
+    begin_basic(admin, &nodes.keys, key.public()).await.map(|()| Some((key, basic_effect(&nodes.keys, &map))))
 }
 
 /// Erases the key of an OSD that was just destroyed, and returns a sentence on the outcome. `keys` and `map` are from before.
@@ -176,11 +185,12 @@ impl Action for Protect {
             }
         };
         let how = if is_basic {
-            if admin.mon().osd_map().await?.levels.cluster < BASIC_LEVEL {
+            let map = admin.mon().osd_map().await?;
+            if map.levels.cluster < BASIC_LEVEL {
                 return Err(invalid("basic protection needs level 4: run `cairn upgrade finish` first"));
             }
             begin_basic(admin, &nodes.keys, public).await?;
-            "Basic protection is chosen. From two machines on, the data disks of one machine do not open by themselves."
+            basic_effect(&nodes.keys, &map)
         } else if is_manual {
             admin.change(KeyCommand::Protect { from, to: Protection::Manual(public) }.into()).await?;
             "Key protection is on. After each start, an OSD waits for `cairn encryption unlock`."

@@ -17,7 +17,6 @@ outputs! {
     Raised {
         level: u8,
         raised: bool,
-        #[serde(skip_serializing_if = "Option::is_none")]
         recovery_key: Option<String>,
     }
     /// The level that clients need, and those that lack it.
@@ -71,11 +70,10 @@ impl Action for Finish {
         let key = key.with_context(|| {
             format!("the cluster has level {level}, but no key protection; repeat the command")
         })?;
-        if let Some(key) = &key {
-            text += " From two machines on, the data disks of one machine no longer open by themselves.\n";
-            text += &present(key);
+        if let Some((key, effect)) = &key {
+            text += &format!(" {effect}\n{}", present(key));
         }
-        done(text, Raised { level: level.0, raised, recovery_key: key.map(|key| key.text()) })
+        done(text, Raised { level: level.0, raised, recovery_key: key.map(|(key, _)| key.text()) })
     }
 }
 
