@@ -95,7 +95,7 @@ fn blocks(document: &str) -> Vec<String> {
     commands
 }
 
-/// Commands in the first cells of the tables in `docs/commands.md`. They omit `cairn`, and mark optional
+/// Commands in the first cells of the tables in `docs/reference/commands.md`. They omit `cairn`, and mark optional
 /// parts and choices.
 fn usages(document: &str) -> Vec<String> {
     let cells = document.lines().filter_map(|line| line.strip_prefix("| `"));
@@ -187,11 +187,11 @@ fn every_quoted_command_exists() {
         if is_document {
             commands.extend(blocks(&source));
         }
-        if path.ends_with("docs/commands.md") {
+        if path.ends_with("docs/reference/commands.md") {
             commands.extend(usages(&source));
         }
         // Skip this file's own examples and abbreviated commands.
-        commands.retain(|command| !command.contains('…') || path.ends_with("docs/commands.md"));
+        commands.retain(|command| !command.contains('…') || path.ends_with("docs/reference/commands.md"));
         for command in commands {
             for words in expand(&command) {
                 count += 1;

@@ -151,12 +151,12 @@ fn operators_find_every_health_code() {
     let codes = source.lines().filter_map(|line| line.split_once(" = \"")?.1.strip_suffix("\","));
     let codes: BTreeSet<&str> = codes.collect();
     assert!(codes.len() > 20, "{codes:?}");
-    let document = read_to_string(root().join("docs/operating.md")).unwrap();
+    let document = read_to_string(root().join("docs/guide/operating.md")).unwrap();
     let entries: BTreeSet<&str> = document.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     let missing =
-        codes.difference(&entries).map(|code| format!("docs/operating.md has no entry '### {code}'"));
+        codes.difference(&entries).map(|code| format!("docs/guide/operating.md has no entry '### {code}'"));
     let unknown =
-        entries.difference(&codes).map(|code| format!("docs/operating.md: there is no code {code}"));
+        entries.difference(&codes).map(|code| format!("docs/guide/operating.md: there is no code {code}"));
     none(&missing.chain(unknown).collect::<Vec<_>>());
 }
 

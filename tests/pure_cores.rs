@@ -135,7 +135,7 @@ const USED_BY_CORES: [&str; 9] = [
     "crates/mon-client/src/lib.rs",
 ];
 
-/// Parts of cores with a contract of their own. `docs/cores.md` has the reason for each.
+/// Parts of cores with a contract of their own. `docs/internals/cores.md` has the reason for each.
 const PARTS: [&str; 2] = ["crates/paxos/src/node.rs", "crates/client/src/core/compat.rs"];
 
 fn sources(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
@@ -177,5 +177,5 @@ fn cores_keep_the_contract() {
     let is_part = |path: &Path| PARTS.iter().any(|part| path.ends_with(part));
     let others = all.iter().filter(|(path, text)| handles(text) && !is_core(text) && !is_part(path));
     let others: Vec<&PathBuf> = others.map(|(path, _)| path).collect();
-    assert!(others.is_empty(), "implement cairn_core::Core (docs/cores.md): {others:?}");
+    assert!(others.is_empty(), "implement cairn_core::Core (docs/internals/cores.md): {others:?}");
 }

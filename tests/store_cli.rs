@@ -348,7 +348,7 @@ fn a_repair_mends_what_can_be_mended_and_says_so_once() {
     }
 }
 
-/// Changes the free map in the index. A set bit is a block in use (`docs/format/store.md`).
+/// Changes the free map in the index. A set bit is a block in use (`docs/internals/format/store.md`).
 fn change_free_map(dir: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     const BITMAP: redb::TableDefinition<'_, u32, &[u8]> = redb::TableDefinition::new("bitmap");
     let info = json(&cairn(dir, &["info", "disk", "--format", "json"]));

@@ -125,7 +125,7 @@ fn the_client_example_and_nbd_over_tls_work_as_documented() {
 
     cluster.ok(&["image", "create", "vms/disk", "--size", "1GiB"]);
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let text = document("docs/nbd.md").replace("10809", &port.to_string());
+    let text = document("docs/guide/nbd.md").replace("10809", &port.to_string());
     let scripts: Vec<&str> =
         text.split("```").skip(1).step_by(2).filter_map(|code| code.strip_prefix("sh\n")).collect();
     let [serve, look] = scripts[..] else { panic!("{scripts:?}") };

@@ -29,7 +29,7 @@ done
 const ADDRESS: &str = "10.99.0.2";
 
 /// What a new user does.
-const DOCUMENT: &str = "docs/virtual-machines.md";
+const DOCUMENT: &str = "docs/guide/virtual-machines.md";
 const IMAGE: &str = "debian-12-genericcloud-amd64.qcow2";
 const SWITCH_OFF: &str = "echo o > /proc/sysrq-trigger";
 

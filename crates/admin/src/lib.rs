@@ -1,7 +1,7 @@
 //! Internal to cairn's daemons and commands; not a library for other programs.
 //!
 //! What operators do with a cluster. Each [`Action`] exists once; the command line and the HTTP API only parse, call and
-//! print. `docs/decisions/management-library.md` has the reasons.
+//! print. `docs/internals/management.md` has the reasons.
 //!
 //! | what | module |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! Internal to cairn's daemons and commands; not a library for other programs.
 //!
-//! A directory with backups of VMs. `docs/format/backup.md` describes its files. Nothing here needs a cluster.
+//! A directory with backups of VMs. `docs/internals/format/backup.md` describes its files. Nothing here needs a cluster.
 //!
 //! | what | module |
 //! |---|---|

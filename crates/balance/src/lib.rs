@@ -16,7 +16,7 @@
 //! | the number of PGs | `autoscale` |
 //! | what can still be written, and whether a loss can be healed | [`space`] |
 //!
-//! `docs/decisions/balancer.md` has the reasons.
+//! `docs/internals/balancer.md` has the reasons.
 
 mod autoscale;
 mod capacity;

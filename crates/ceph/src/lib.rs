@@ -1,6 +1,6 @@
 //! Internal to cairn's daemons and commands; not a library for other programs.
 //!
-//! The Ceph protocol as a server speaks it, without I/O, clocks or entropy. `docs/format/ceph.md` describes it, and
+//! The Ceph protocol as a server speaks it, without I/O, clocks or entropy. `docs/internals/ceph.md` describes it, and
 //! `cairn-msgr` has the sockets.
 //!
 //! | what | module |

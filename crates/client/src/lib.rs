@@ -1,6 +1,6 @@
 //! The client of a cairn cluster.
 //!
-//! This is a library for other programs. `docs/libraries.md` says what stays compatible.
+//! This is a library for other programs. `docs/reference/libraries.md` says what stays compatible.
 //!
 //! | what | where |
 //! |---|---|

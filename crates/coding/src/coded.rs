@@ -1,4 +1,4 @@
-//! The part of an object's state that says which of its sectors are in shards (`docs/format/shards.md`).
+//! The part of an object's state that says which of its sectors are in shards (`docs/internals/format/shards.md`).
 
 use crate::blocks::{BLOCK, BlockSet};
 use crate::stripe::rows_of;

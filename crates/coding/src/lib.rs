@@ -17,7 +17,7 @@
 //! | which objects are converted; the space that they take | `policy`; `count` |
 //! | move and rebuild while the objects of a PG are unknown | `listing` |
 //!
-//! `docs/decisions/folding.md` has the invariants.
+//! `docs/internals/erasure-coding.md` has the invariants.
 
 mod blocks;
 mod coded;

@@ -142,7 +142,7 @@ mod tests {
         row
     }
 
-    /// The formula of `docs/format/shards.md`, without the library.
+    /// The formula of `docs/internals/format/shards.md`, without the library.
     #[test]
     fn parity_is_as_the_format_says() {
         let double = |value: u8| (value << 1) ^ if value >= 0x80 { 0x1d } else { 0 };

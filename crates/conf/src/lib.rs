@@ -1,4 +1,4 @@
-//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//! Internal to cairn's daemons and commands, except for the items that `docs/reference/libraries.md` covers.
 //!
 //! Configuration files, and the directory of a cluster whose daemons run on one machine.
 //!
@@ -14,7 +14,7 @@
 //! | free ports for its daemons | `ports` |
 //! | pid files, locked by running daemons | `pid_file` |
 //!
-//! `docs/format/conf.md` describes the keys.
+//! `docs/reference/configuration.md` describes the keys.
 
 mod client;
 mod create;

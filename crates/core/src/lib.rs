@@ -1,4 +1,4 @@
-//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//! Internal to cairn's daemons and commands, except for the items that `docs/reference/libraries.md` covers.
 //!
 //! The contract of all cores.
 //!
@@ -7,7 +7,7 @@
 //! the same code, and a failure can be repeated from its seed.
 //!
 //! A *driver* owns a core. It reads the clocks, passes events in, carries out the effects in their order, and
-//! wakes the core at [`Core::next_wakeup`]. It decides nothing. `docs/cores.md` has an example of both.
+//! wakes the core at [`Core::next_wakeup`]. It decides nothing. `docs/internals/cores.md` has an example of both.
 
 mod ring_map;
 mod time;

@@ -1,6 +1,6 @@
 //! Data placement, exactly as in Ceph: CRUSH, and the mapping of objects to OSDs by the OSD map.
 //!
-//! This is a library for other programs. `docs/libraries.md` says what stays compatible.
+//! This is a library for other programs. `docs/reference/libraries.md` says what stays compatible.
 
 pub mod binary;
 pub mod build;

@@ -12,7 +12,7 @@
 //! | [`agent`] | on each machine | which processes of VMs there have to be |
 //! | [`guard`] | in each VM's process | when the guest is frozen, silenced, thawed and killed |
 //!
-//! `docs/ha.md` has the design and its reasons, and says what is connected already.
+//! `docs/internals/ha.md` has the design and its reasons, and says what is connected already.
 
 pub mod agent;
 #[cfg(any(test, feature = "canary"))]

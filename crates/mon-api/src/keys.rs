@@ -1,6 +1,6 @@
 //! How the keys of encrypted OSDs are protected, and how far each OSD follows that. Only a [`ClusterKey`] is secret.
 //!
-//! `docs/decisions/disk-keys.md` has the protocol.
+//! `docs/internals/disk-keys.md` has the protocol.
 
 use cairn_types::{
     BasicRecipients, HostName, KeyRecipients, Level, OsdId, OsdMap, OsdUuid, SharedMap, Since, Timestamp,

@@ -1,4 +1,4 @@
-//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//! Internal to cairn's daemons and commands, except for the items that `docs/reference/libraries.md` covers.
 //!
 //! Requests to the monitors, their replies, and the maps that they publish.
 //!

@@ -1,4 +1,4 @@
-//! Network messages of clients and daemons with the monitors: the kinds 65 to 95 of `docs/format/wire.md`,
+//! Network messages of clients and daemons with the monitors: the kinds 65 to 95 of `docs/internals/format/wire.md`,
 //! all on the control lane. [`to_frame`] and [`from_frame`] convert them, including messages that are too
 //! large for the body of a frame, such as the map of a very large cluster or the entries of a promise.
 

@@ -1,4 +1,4 @@
-//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//! Internal to cairn's daemons and commands, except for the items that `docs/reference/libraries.md` covers.
 //!
 //! Client side of the monitors, used by clients, OSDs and mgrs. A session keeps a connection to one monitor,
 //! resends calls until they are answered, and receives maps.

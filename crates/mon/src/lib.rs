@@ -8,7 +8,7 @@
 //! them as a process.
 //!
 //! Clients and daemons need only `cairn-mon-api`, which defines the requests and maps, and
-//! `cairn-mon-client`, which keeps a session. `docs/monitors.md` describes how the parts work together.
+//! `cairn-mon-client`, which keeps a session. `docs/internals/monitors.md` describes how the parts work together.
 
 mod ceph;
 pub mod daemon;

@@ -1,4 +1,4 @@
-//! Messages between monitors: kind 64 of `docs/format/wire.md`. Kinds from 65 on, which clients and daemons
+//! Messages between monitors: kind 64 of `docs/internals/format/wire.md`. Kinds from 65 on, which clients and daemons
 //! use as well, are in `cairn-mon-api`.
 
 use crate::monitor::PeerMessage;

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// (TCP and UDP).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Carrier {
-    /// One TCP connection with TLS per lane. The default; see `docs/decisions/carrier.md`.
+    /// One TCP connection with TLS per lane. The default; see `docs/internals/network.md`.
     #[default]
     Tcp,
     /// One QUIC connection with a stream per lane.
@@ -143,7 +143,7 @@ pub struct Tuning {
     pub quic_mtu: QuicMtu,
 }
 
-/// Packet size for QUIC. `docs/decisions/carrier.md` has measurements.
+/// Packet size for QUIC. `docs/internals/network.md` has measurements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QuicMtu {
     /// Discovered by probing, up to 1,452 bytes, with segmentation offload. Works on any network.

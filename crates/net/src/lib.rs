@@ -1,4 +1,4 @@
-//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//! Internal to cairn's daemons and commands, except for the items that `docs/reference/libraries.md` covers.
 //!
 //! Authenticated connections between cairn processes.
 //!
@@ -8,7 +8,7 @@
 //! has its own bounded send queue. Received frames go to a [`Handler`] on the reading task or to a bounded
 //! channel. TCP with TLS 1.3 and QUIC are available behind the same interface ([`Carrier`]).
 //!
-//! `docs/format/wire.md` describes the wire format.
+//! `docs/internals/format/wire.md` describes the wire format.
 
 mod addresses;
 mod background;

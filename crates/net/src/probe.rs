@@ -1,4 +1,4 @@
-//! Probes of the network path to another process's TCP port. `docs/format/wire.md` has the exchange.
+//! Probes of the network path to another process's TCP port. `docs/internals/format/wire.md` has the exchange.
 //!
 //! A probe judges by what the two kernels do, so a busy or stopped process at either end fails none. The sockets are
 //! polled and not awaited for the same reason: a timer may fire before a runtime has looked at its events.

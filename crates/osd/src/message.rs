@@ -1,4 +1,4 @@
-//! Messages between OSDs, and from them to the mgr: the kinds 96 to 127 of `docs/format/wire.md`.
+//! Messages between OSDs, and from them to the mgr: the kinds 96 to 127 of `docs/internals/format/wire.md`.
 //!
 //! The data of a change or of an object is the frame's payload, with its original checksums. Everything else
 //! is in the message. Incoming messages are checked here as far as one message alone allows, so that groups

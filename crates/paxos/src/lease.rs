@@ -1,5 +1,5 @@
 //! Leases. A follower promises not to help another monitor become leader for a while, which lets the leader
-//! answer reads alone. `docs/paxos.md` explains why this is safe.
+//! answer reads alone. `docs/internals/paxos.md` explains why this is safe.
 
 use std::collections::BTreeMap;
 

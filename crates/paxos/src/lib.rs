@@ -4,7 +4,7 @@
 //! randomness or runtime.
 //!
 //! A [`Node`] is one monitor's replica of the log. A driver passes it [`Event`]s with the current time and
-//! carries out the resulting [`Effects`] in the order they define. `docs/paxos.md` describes the messages,
+//! carries out the resulting [`Effects`] in the order they define. `docs/internals/paxos.md` describes the messages,
 //! the invariants, the timers and the driver's duties.
 //!
 //! | behaviour | module |

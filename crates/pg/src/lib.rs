@@ -2,7 +2,7 @@
 //!
 //! One placement group on one OSD, as a pure state machine.
 //!
-//! It keeps the contract of all cores, [`cairn_core::Core`]. `docs/pg.md` describes the vocabulary, states,
+//! It keeps the contract of all cores, [`cairn_core::Core`]. `docs/internals/pg.md` describes the vocabulary, states,
 //! messages, invariants and the duties of a driver.
 
 mod backfill;

@@ -1,4 +1,4 @@
-//! The group's part of the short path (`docs/write.md`).
+//! The group's part of the short path (`docs/internals/write.md`).
 //!
 //! A group is *plain* while it has no work besides clients' operations. Each function here then has the same result as
 //! a few events, and leaves the same state, so that either path can finish what the other has begun. A function that

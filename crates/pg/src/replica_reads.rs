@@ -1,4 +1,4 @@
-//! Reads that a replica answers. `docs/pg.md` explains why they are linearizable.
+//! Reads that a replica answers. `docs/internals/pg.md` explains why they are linearizable.
 //!
 //! A read waits for what one round trip brings: the lease, and the primary's confirmation. In any other doubt its
 //! client is sent to the primary. Writes never wait for these reads.

@@ -10,7 +10,7 @@
 //! | only the sockets and addresses that it was given | | `seccomp`, `call`, `broker` |
 //!
 //! QEMU and its tools take most files only by name, and their user id may open none of them. So the broker opens the
-//! files that a program was given, and hands it the descriptors. `docs/decisions/sandbox.md` has the reasons.
+//! files that a program was given, and hands it the descriptors. `docs/internals/sandbox.md` has the reasons.
 
 mod broker;
 mod call;

@@ -109,7 +109,7 @@ impl Totals {
         )
     }
 
-    /// The table of figures for `docs/reliability.md`.
+    /// The table of figures for `docs/internals/testing.md`.
     pub fn table(&self, options: Options, commit: &str, wall_s: f64) -> String {
         let mut rows = vec![
             (format!("profile {} at", options.profile), commit.to_owned()),

@@ -1,7 +1,7 @@
 //! Read-only view of a store that is not in use, as plain data for people and as JSON.
 //!
 //! It uses the same decoders as the store itself, and includes the changes since the last checkpoint. Numbers
-//! are those of the format (`docs/format/store.md`). Bytes that need not be text are escaped as in a byte
+//! are those of the format (`docs/internals/format/store.md`). Bytes that need not be text are escaped as in a byte
 //! string of Rust.
 
 use crate::alloc::Run;

@@ -2,7 +2,7 @@
 //!
 //! The object store of one OSD, on one file or block device.
 //!
-//! The format is described in `docs/format/store.md`. A transaction passes these steps: submitted
+//! The format is described in `docs/internals/format/store.md`. A transaction passes these steps: submitted
 //! ([`engine::Engine::submit`]) → planned against the state (`state::plan`) → applied to the state → written
 //! in a log record with all others that wait (`engine::commit`) → acknowledged → written in place
 //! (`engine::writeback`) → in the index (`engine::checkpoint`).

@@ -1,4 +1,4 @@
-//! Levels: the generations of everything that cairn stores and sends. `docs/format/levels.md` has the rules.
+//! Levels: the generations of everything that cairn stores and sends. `docs/internals/format/levels.md` has the rules.
 //!
 //! The binary encoding has no names and no lengths, so writer and reader must agree on the fields. Each stored value
 //! and each message therefore states its level, and a field that is marked with [`Since`] exists only from that level

@@ -1,4 +1,4 @@
-//! The network path between two machines, as probes find it. `docs/network-faults.md` has the whole procedure.
+//! The network path between two machines, as probes find it. `docs/guide/network-faults.md` has the whole procedure.
 
 use serde::{Deserialize, Serialize};
 

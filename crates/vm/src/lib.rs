@@ -3,7 +3,7 @@
 //! VMs on one machine.
 //!
 //! Each VM has a process, `cairn vm run`, which serves its disks, is the parent of QEMU and runs its guard
-//! (`cairn_ha::guard`). `docs/ha.md` says what follows when one of them fails.
+//! (`cairn_ha::guard`). `docs/internals/ha.md` says what follows when one of them fails.
 //!
 //! | what | module |
 //! |---|---|

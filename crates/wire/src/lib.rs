@@ -1,8 +1,8 @@
-//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//! Internal to cairn's daemons and commands, except for the items that `docs/reference/libraries.md` covers.
 //!
 //! The wire protocol between cairn processes: handshake, frames and messages.
 //!
-//! `docs/format/wire.md` specifies the format. This crate does no I/O: bytes go in and values come out. The
+//! `docs/internals/format/wire.md` specifies the format. This crate does no I/O: bytes go in and values come out. The
 //! same code therefore runs behind sockets, in the simulation and in the fuzzer. Every decoder is bounded by
 //! the length of its input and by the limits defined here.
 //!

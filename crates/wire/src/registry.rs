@@ -2,7 +2,7 @@
 //!
 //! This table contains the messages whose types are defined in this crate. A crate with message types of its
 //! own has its own table, made by the same macro [`kinds!`](crate::kinds), with its own range of numbers
-//! (`docs/format/wire.md`).
+//! (`docs/internals/format/wire.md`).
 //!
 //! A new kind needs one line. Its fields grow by levels, and its version stays. `tests/golden.rs` compares the
 //! encoding of each sample with the recorded bytes, so that no encoding changes unnoticed.

@@ -1,5 +1,5 @@
 //! What pools keep about whole VMs, as JSON in omaps. It is there, and not with the monitors, because another cluster may
-//! write only to a pool. `docs/format/vm-records.md` lists the objects.
+//! write only to a pool. `docs/internals/format/vm-records.md` lists the objects.
 
 use crate::io::PoolIo;
 use crate::session::OPERATION_TIMEOUT;

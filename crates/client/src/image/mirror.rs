@@ -2,7 +2,7 @@
 //!
 //! A copy follows an image by the differences between its snapshots, which it gets under the same names. Only scheduled
 //! snapshots with a line in their names count: these names are never used for another content, except by images with
-//! different [global ids](give_global_id). Clients cannot write to a copy. `docs/second-cluster.md` is for operators.
+//! different [global ids](give_global_id). Clients cannot write to a copy. `docs/guide/second-cluster.md` is for operators.
 
 use super::call::{self, run_even_full};
 use super::lock::LockPolicy;

@@ -1,4 +1,4 @@
-//! The example of `docs/cores.md`: a core, and its tests with the kit.
+//! The example of `docs/internals/cores.md`: a core, and its tests with the kit.
 
 mod watcher;
 
@@ -71,6 +71,6 @@ fn a_seed_always_tells_the_same_story() {
 
 #[test]
 fn the_document_shows_this_core() {
-    let document = include_str!("../../../../docs/cores.md");
-    assert!(document.contains(include_str!("watcher.rs")), "copy watcher.rs to docs/cores.md");
+    let document = include_str!("../../../../docs/internals/cores.md");
+    assert!(document.contains(include_str!("watcher.rs")), "copy watcher.rs to docs/internals/cores.md");
 }

@@ -1,6 +1,6 @@
 //! Binary CRUSH maps, as written by `ceph osd getcrushmap` and `crushtool -c -o`.
 //!
-//! The layout is described in `docs/format/crush-binary.md`. Decoding checks every length against the size of
+//! The layout is described in `docs/internals/format/crush-binary.md`. Decoding checks every length against the size of
 //! the input before it allocates memory.
 
 mod decode;

@@ -1,4 +1,4 @@
-//! VMs and containers of other hypervisors. `docs/format/import.md` has the formats and limits.
+//! VMs and containers of other hypervisors. `docs/internals/format/import.md` has the formats and limits.
 //!
 //! [`Source::open`] reads the definition, [`Source::prepare`] checks the disks and learns their sizes, and
 //! [`Contents::copy_to`] fills the images.

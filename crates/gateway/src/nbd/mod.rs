@@ -2,7 +2,7 @@
 //!
 //! The protocol is specified at <https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md>.
 //! Constants have the names from there, without their prefix. [`negotiate`] and [`transmit`] implement the
-//! protocol without I/O. `connection` and [`server`] connect them to sockets. `docs/nbd.md` describes the
+//! protocol without I/O. `connection` and [`server`] connect them to sockets. `docs/guide/nbd.md` describes the
 //! features, the limits and how to attach.
 
 mod connection;

@@ -1,6 +1,6 @@
 //! The part of the node agent that renews the machine's lease and keeps the right processes of VMs.
 //!
-//! It is a core (`docs/cores.md`). Its driver exchanges messages with the leading monitor, starts processes
+//! It is a core (`docs/internals/cores.md`). Its driver exchanges messages with the leading monitor, starts processes
 //! of VMs, and passes on what these report.
 
 mod probes;

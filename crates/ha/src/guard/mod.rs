@@ -1,6 +1,6 @@
 //! The guard of one VM: when its guest is started, frozen, silenced, thawed and killed.
 //!
-//! It is a core (`docs/cores.md`) in the VM's own process, which also serves the disks. So it needs neither
+//! It is a core (`docs/internals/cores.md`) in the VM's own process, which also serves the disks. So it needs neither
 //! the agent nor the network to freeze the guest in time. The kernel silences the guest's network by itself
 //! at the time that [`Effect::Admit`] names, in case that this process hangs as well.
 //!

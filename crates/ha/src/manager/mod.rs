@@ -1,6 +1,6 @@
 //! The manager: leases of machines, lost machines, starts and moves. The leading monitor runs it.
 //!
-//! It is a core (`docs/cores.md`). It keeps only what machines report. What it decides is a [`Batch`] that
+//! It is a core (`docs/internals/cores.md`). It keeps only what machines report. What it decides is a [`Batch`] that
 //! the monitors agree on, and it acts on nothing that they have not. A monitor that becomes the leader makes
 //! a new one, and drops it when it leads no more.
 //!

@@ -1,4 +1,4 @@
-//! The manager, agents and guards together, under faults. See docs/ha.md.
+//! The manager, agents and guards together, under faults. See docs/internals/ha.md.
 //!
 //! `CAIRN_HA_SEEDS=N` runs more seeds, from `CAIRN_HA_FIRST=N` on. `CAIRN_HA_SEED=N` runs one, with its trace.
 

@@ -12,7 +12,7 @@ use cairn_types::{HostName, PoolId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The monitors honour a leader for so long after they heard it (docs/paxos.md).
+/// The monitors honour a leader for so long after they heard it (docs/internals/paxos.md).
 const LEASE: Duration = Duration::from_millis(500);
 /// Pools count as down when they have not served for so long.
 const POOL_DOWN_AFTER: Duration = Duration::from_secs(10);

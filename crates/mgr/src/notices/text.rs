@@ -1,4 +1,4 @@
-//! The texts of notices, and their JSON form. `docs/notices.md` describes it.
+//! The texts of notices, and their JSON form. `docs/guide/notices.md` describes it.
 
 use crate::core::notices::Message;
 use cairn_mon_api::notices::{Level, NoticeEvent, QuorumEvent};

@@ -1,5 +1,5 @@
 //! Main loop of a monitor process. It passes events to the core and carries out the effects in the order that
-//! `docs/monitors.md` requires.
+//! `docs/internals/monitors.md` requires.
 
 use super::access::{self, Denied};
 use super::callers::{Callers, MAX_CONNECTIONS};

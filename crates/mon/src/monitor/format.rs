@@ -1,4 +1,4 @@
-//! Encoding of log entries and of the cluster state, described in `docs/format/mon-log.md`.
+//! Encoding of log entries and of the cluster state, described in `docs/internals/format/mon-log.md`.
 
 use crate::service::osd::HistoryPart;
 use crate::service::{ClusterState, Refusal, Transaction};

@@ -1,5 +1,5 @@
 //! One monitor as a state machine: the replicated log, the cluster services on top of it, and its callers and
-//! subscribers. `docs/monitors.md` describes the duties of a driver.
+//! subscribers. `docs/internals/monitors.md` describes the duties of a driver.
 //!
 //! | behaviour | module |
 //! |---|---|

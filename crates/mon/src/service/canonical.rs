@@ -1,6 +1,6 @@
 //! Hash of the cluster state. Monitors compare their hashes to detect that their states differ.
 //!
-//! It is the 64-bit FNV-1a hash of the encoded state (`docs/format/mon-log.md`). The encoding contains every
+//! It is the 64-bit FNV-1a hash of the encoded state (`docs/internals/format/mon-log.md`). The encoding contains every
 //! field in a fixed order, because the state uses only ordered maps. The hash protects against bugs and
 //! damage, not against an attacker.
 

@@ -1,4 +1,4 @@
-//! Cluster services of the monitors, built on the replicated log and without I/O. `docs/monitors.md` gives an
+//! Cluster services of the monitors, built on the replicated log and without I/O. `docs/internals/monitors.md` gives an
 //! overview.
 //!
 //! The leader adds each [`Request`](cairn_mon_api::Request) to a [`Draft`] based on its [`ClusterState`]. The

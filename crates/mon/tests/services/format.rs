@@ -1,4 +1,4 @@
-//! Tests that the encoding of log entries and states matches `docs/format/mon-log.md`.
+//! Tests that the encoding of log entries and states matches `docs/internals/format/mon-log.md`.
 
 use crate::services::support::{Cluster, addr, create, make_pool};
 use cairn_mon::monitor::{

@@ -1,7 +1,7 @@
 //! Certificates for machines that join, and for new daemons of machines that have joined.
 //!
 //! Each machine with a monitor is a *signer*: it has the private key of the cluster's CA. Its node agent signs
-//! certificates for the others, whose own keys never leave them. `docs/decisions/signers.md` has the reasons. A
+//! certificates for the others, whose own keys never leave them. `docs/internals/certificates.md` has the reasons. A
 //! conversation:
 //!
 //! 1. The client sends one byte: whether it joins, or is a member already.

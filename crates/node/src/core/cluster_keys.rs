@@ -1,4 +1,4 @@
-//! What a machine does with the cluster keys of basic protection (`docs/decisions/disk-keys.md`).
+//! What a machine does with the cluster keys of basic protection (`docs/internals/disk-keys.md`).
 
 use cairn_mon_api::NodeMap;
 use cairn_types::{HostName, OsdMap};

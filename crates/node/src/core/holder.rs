@@ -1,4 +1,4 @@
-//! What a machine does with its keys for encrypted disks (`docs/decisions/disk-keys.md`).
+//! What a machine does with its keys for encrypted disks (`docs/internals/disk-keys.md`).
 
 use cairn_mon_api::keys::{HOLDERS_MIN, KeyCommand, KeyMap};
 use cairn_types::{HostName, OsdMap};

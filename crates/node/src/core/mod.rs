@@ -1,6 +1,6 @@
 //! Supervision of a machine's daemons: which to start, when to start one again, and in which order to stop them.
 //!
-//! It is a core (`docs/cores.md`): the driver starts, signals and watches the processes.
+//! It is a core (`docs/internals/cores.md`): the driver starts, signals and watches the processes.
 
 pub mod cluster_keys;
 pub mod holder;

@@ -1,4 +1,4 @@
-//! Edits that give an object the blocks of the bases of a delta (`docs/format/objects.md`).
+//! Edits that give an object the blocks of the bases of a delta (`docs/internals/format/objects.md`).
 
 use super::change::BadChange;
 use cairn_pg::Base;

@@ -1,4 +1,4 @@
-//! Change of one object in the form that every copy applies (`docs/format/objects.md`).
+//! Change of one object in the form that every copy applies (`docs/internals/format/objects.md`).
 
 use super::bounds;
 use super::state::{

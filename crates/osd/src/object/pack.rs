@@ -1,4 +1,4 @@
-//! Pieces of an object that is sent to another copy (`docs/format/objects.md`).
+//! Pieces of an object that is sent to another copy (`docs/internals/format/objects.md`).
 //!
 //! A piece is limited by what its receiver stores in one transaction, and has at most [`PIECE_DATA_LEN`] of
 //! data. Most objects are one piece. Otherwise the receiver collects the pieces in an object of its own until

@@ -1,4 +1,4 @@
-//! State of an object without its data and omap, and its stored form (`docs/format/objects.md`).
+//! State of an object without its data and omap, and its stored form (`docs/internals/format/objects.md`).
 
 use bytes::Bytes;
 use cairn_coding::Coded;

@@ -1,4 +1,4 @@
-//! Stored form of a group's clone index (`docs/format/osd.md`).
+//! Stored form of a group's clone index (`docs/internals/format/osd.md`).
 
 use super::OWN_POOL;
 use bytes::{Buf, BufMut, Bytes};

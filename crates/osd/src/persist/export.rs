@@ -1,4 +1,4 @@
-//! The maps of an OSD that cannot run, as a file from which monitors are rebuilt (`docs/format/osd.md#exported-maps`).
+//! The maps of an OSD that cannot run, as a file from which monitors are rebuilt (`docs/internals/format/osd.md#exported-maps`).
 
 use super::{Host, form};
 use cairn_types::{OsdId, OsdMap, OsdMapIncremental, OsdUuid};

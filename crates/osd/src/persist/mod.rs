@@ -1,4 +1,4 @@
-//! Data that an OSD stores besides its clients' objects. `docs/format/osd.md` describes the bytes.
+//! Data that an OSD stores besides its clients' objects. `docs/internals/format/osd.md` describes the bytes.
 //!
 //! | what | where | file |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Shards in the store, and the queries of erasure coding (`docs/format/shards.md`).
+//! Shards in the store, and the queries of erasure coding (`docs/internals/format/shards.md`).
 
 use super::answer::{Reading, Step, state_of, unless_damaged};
 use super::{Purpose, Writer};

@@ -1,4 +1,4 @@
-//! The format on the device: `docs/format/store.md`. Decoders never panic, and never allocate more than a
+//! The format on the device: `docs/internals/format/store.md`. Decoders never panic, and never allocate more than a
 //! constant times the length of their input.
 
 pub mod codec;

@@ -1,4 +1,4 @@
-//! The keys of encrypted stores (`docs/format/store.md#encryption`, `docs/decisions/disk-keys.md`).
+//! The keys of encrypted stores (`docs/internals/format/store.md#encryption`, `docs/internals/disk-keys.md`).
 //!
 //! A store has one [`DiskKey`] for its whole life. Its [`KeyArea`] has that key in the open, or sealed to public keys.
 //! The owner of a [`HolderKey`] can compute one [`Share`]. Two holders' shares open the area, and so does the

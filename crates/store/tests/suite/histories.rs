@@ -35,7 +35,7 @@ const SHAPE: Shape = Shape {
     odd_clones: true,
     logged_bytes: u64::MAX,
 };
-/// Number of blocks reserved for transactions that free space, see `docs/format/store.md`. Rejecting other
+/// Number of blocks reserved for transactions that free space, see `docs/internals/format/store.md`. Rejecting other
 /// transactions that need them is correct.
 const RESERVE_BLOCKS: u64 = 16;
 /// Maximum number of transactions in flight.

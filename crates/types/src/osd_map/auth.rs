@@ -32,7 +32,7 @@ pub enum PoolAccess {
     Write,
 }
 
-/// What an entity may do. `docs/rights.md` has the table.
+/// What an entity may do. `docs/guide/rights.md` has the table.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Rights {

@@ -1,6 +1,6 @@
 //! A simulated cluster: maps that change, OSDs that receive them late, connections that break.
 //!
-//! OSDs follow the rules of `docs/pg.md` on which clients rely. A request is executed only once, and only by
+//! OSDs follow the rules of `docs/internals/pg.md` on which clients rely. A request is executed only once, and only by
 //! the primary of the current interval. A request from an earlier interval is not executed. Waiting requests
 //! are forgotten when the interval ends.
 

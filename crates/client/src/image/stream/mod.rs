@@ -1,5 +1,5 @@
 //! Streams in the formats of RBD: differences between two versions of an image (`export-diff`), and images with
-//! their snapshots (`export --export-format 2`). `docs/format/rbd-streams.md` describes the bytes.
+//! their snapshots (`export --export-format 2`). `docs/internals/format/rbd-streams.md` describes the bytes.
 //!
 //! | what | where |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The file that keeps figures while the mgr is restarted (`docs/format/figures.md`).
+//! The file that keeps figures while the mgr is restarted (`docs/internals/format/figures.md`).
 
 use super::{Figures, Point, Ring};
 

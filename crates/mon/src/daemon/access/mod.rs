@@ -1,6 +1,6 @@
 //! Access control: which peer may send which message. A peer is identified by the name and the key in its
 //! certificate, and the OSD map has its rights. This module checks only the sender; the core checks the request
-//! itself. It is a pure function of its inputs. `docs/rights.md` has the table for operators.
+//! itself. It is a pure function of its inputs. `docs/guide/rights.md` has the table for operators.
 //!
 //! | peer | may |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Encoding of a monitor's log file, described in `docs/format/mon-log.md`.
+//! Encoding of a monitor's log file, described in `docs/internals/format/mon-log.md`.
 
 use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
 use cairn_paxos::limits::SNAPSHOT_BYTES_MAX;

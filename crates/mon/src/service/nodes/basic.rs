@@ -1,6 +1,6 @@
 //! Basic protection of disk keys: when disks are sealed, and how the cluster key is replaced.
 //!
-//! No step may take a way in before its replacement exists. `docs/decisions/disk-keys.md` has the protocol.
+//! No step may take a way in before its replacement exists. `docs/internals/disk-keys.md` has the protocol.
 
 use super::keys::{change_policy, changed_meanwhile, forget_destroyed, refused};
 use crate::service::{ClusterState, Refusal};

@@ -1,7 +1,7 @@
 //! This machine as a member of a cluster of several: it enters itself in the list of machines, does its tasks, and
 //! has a monitor if the cluster needs one.
 //!
-//! It is a core (`docs/cores.md`): the driver has the session with the monitors and does the work.
+//! It is a core (`docs/internals/cores.md`): the driver has the session with the monitors and does the work.
 //!
 //! | decision | module |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The short path: a read or a write of an existing object whose state is cached, in a plain group (`docs/write.md`).
+//! The short path: a read or a write of an existing object whose state is cached, in a plain group (`docs/internals/write.md`).
 //!
 //! It has the same effects as the general path, in the same order, and the simulator compares them. Each step may
 //! decline. The general path then goes on from there, and it alone reports errors.

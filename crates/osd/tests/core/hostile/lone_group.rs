@@ -220,7 +220,7 @@ impl LoneGroup {
             dirty: None,
             note: cairn_pg::EntryNote::None,
         };
-        // Format of `docs/format/objects.md`: version, whether the object is removed, and one step.
+        // Format of `docs/internals/format/objects.md`: version, whether the object is removed, and one step.
         let meta: &'static [u8] = if removes { &[1, 1, 12] } else { &[1, 0, 1] };
         Outcome::Change {
             changes: [change].into_iter().collect(),

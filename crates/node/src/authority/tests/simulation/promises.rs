@@ -1,4 +1,4 @@
-//! What `docs/decisions/signers.md` promises.
+//! What `docs/internals/certificates.md` promises.
 
 use super::events::{DAY_MS, Event, HOUR_MS};
 use super::monitors::can_connect;
