@@ -135,7 +135,9 @@ fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
 
     let mut reader = Reader { machines, token: String::new(), served: Vec::new(), commands: 0 };
     let begun = Instant::now();
-    transcript::read("docs/guide/machines.md", |machine, command, expected| reader.run(machine, command, expected));
+    transcript::read("docs/guide/machines.md", |machine, command, expected| {
+        reader.run(machine, command, expected)
+    });
     report_time("from the first command to a disk on each of three machines", begun.elapsed());
     assert!(reader.commands <= COMMANDS_MAX, "{} commands", reader.commands);
     let Reader { machines, mut served, .. } = reader;

@@ -438,7 +438,7 @@ impl Offers {
 
     /// No command lists the codes. The manual has all of them (`tests/house.rs`), and the program has their texts.
     fn health_codes(&mut self, program: &Path) {
-        let manual = manual("operating.md");
+        let manual = manual("guide/operating.md");
         let codes: Vec<&str> = manual.lines().filter_map(|line| line.strip_prefix("### ")).collect();
         let found = tools::succeed("grep", &["-aoF", &codes.join("\n"), program.to_str().unwrap()]);
         found.lines().for_each(|code| self.add("health", code));
@@ -469,7 +469,7 @@ impl Offers {
         let said = |line: &str| String::from_utf8(clusters.run(line).stderr).unwrap();
         let is_known = |key: &str| !said(&format!("pool set missing {key} 1")).contains("unknown setting");
         assert!(!is_known("nothing"));
-        let manual = manual("options.md");
+        let manual = manual("reference/options.md");
         let section = manual.split("\n## ").find(|section| section.starts_with("Pools")).unwrap();
         let keys =
             section.lines().filter(|line| line.starts_with("| `")).filter_map(|row| quoted(row).next());

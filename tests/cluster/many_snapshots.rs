@@ -5,7 +5,7 @@
 //! ./test -p cairn --test cluster --run-ignored only many_snapshots --no-capture
 //! ```
 //!
-//! `CAIRN_SNAPSHOTS=n` makes another number of them. The figures are in `docs/benchmarks/snapshots.md`.
+//! `CAIRN_SNAPSHOTS=n` makes another number of them. The figures are in `docs/benchmarks.md`.
 
 use crate::harness::stalls::Stalls;
 use crate::harness::{Cluster, SOON, soon};

@@ -265,7 +265,7 @@ fn a_guest_with_vhost_migrates_and_stops_while_its_pool_is_full() {
 const MOVES: usize = 20;
 
 #[test]
-#[ignore = "a benchmark: docs/benchmarks/failover.md"]
+#[ignore = "a benchmark: docs/benchmarks.md"]
 fn a_running_vm_moves_twenty_times() {
     let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, neighbour) = (hosts.all(), hosts.connect_guests());

@@ -368,7 +368,7 @@ const CLUSTERS: usize = 4;
 const LOSSES: usize = 5;
 
 #[test]
-#[ignore = "a benchmark of some minutes: docs/benchmarks/failover.md"]
+#[ignore = "a benchmark of some minutes: docs/benchmarks.md"]
 fn twenty_machines_are_lost() {
     let (mut times, mut with_leader) = (Vec::new(), Vec::new());
     for _ in 0..CLUSTERS {

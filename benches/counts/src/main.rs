@@ -1,4 +1,4 @@
-//! Counts what three OSDs do for one operation, and fails if a count has risen (`docs/benchmarks/counts.md`).
+//! Counts what three OSDs do for one operation, and fails if a count has risen (`docs/benchmarks.md`).
 //!
 //! `benches/counts/run` adds the instructions.
 

@@ -7,7 +7,7 @@ use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
 /// An operation allocates some tens of times, for messages, keys and records. With the system's allocator
-/// this took a seventh of an OSD's time at depth 32 (`docs/decisions/allocator.md`).
+/// this took a seventh of an OSD's time at depth 32 (`docs/internals/build.md`).
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 

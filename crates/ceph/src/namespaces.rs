@@ -1,4 +1,4 @@
-//! Rights on namespaces, for both protocols. `docs/decisions/namespace-rights.md` has the reasons.
+//! Rights on namespaces, for both protocols. `docs/internals/certificates.md` has the reasons.
 //!
 //! They are entries of [`Rights::Hypervisor`] under negative numbers, which no pool has. So a program that does not
 //! know them grants nothing.

@@ -205,7 +205,7 @@ fn a_disk_that_hangs_without_an_error_holds_up_nobody_for_long() {
     }
 }
 
-/// The times that `docs/benchmarks/failover.md` promises, for each OSD of a group in turn.
+/// The times that `docs/benchmarks.md` promises, for each OSD of a group in turn.
 #[test]
 fn an_osd_that_is_lost_holds_up_clients_for_seconds_only() {
     for n in 0..3 {

@@ -1,4 +1,4 @@
-//! Pace of checkpoints beside transactions (`docs/decisions/paced-checkpoints.md`).
+//! Pace of checkpoints beside transactions (`docs/internals/store.md`).
 //!
 //! At full speed a checkpoint has a processor and the disk for a tenth of a second or more, on all copies at the same
 //! time. While nothing waits for it, it therefore works in short turns.

@@ -1,1 +1,1 @@
-"""Runs lints and tests beside the compiler, within a time budget. docs/decisions/ci.md has the design."""
+"""Runs lints and tests beside the compiler, within a time budget. docs/internals/testing.md has the design."""

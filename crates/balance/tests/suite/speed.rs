@@ -1,4 +1,4 @@
-//! The figures of `docs/benchmarks/balancer.md`.
+//! The figures of `docs/benchmarks.md`.
 
 use crate::cluster::{Cluster, limits};
 use cairn_balance::{Model, space};

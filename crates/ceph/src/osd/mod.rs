@@ -1,4 +1,4 @@
-//! An OSD's side of the protocol, after authentication. `docs/format/ceph-osd.md` has the rules.
+//! An OSD's side of the protocol, after authentication. `docs/internals/ceph.md` has the rules.
 //!
 //! | behaviour | file |
 //! |---|---|

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 /// Size in bytes of one read from the source or the image.
 pub const CHUNK_LEN: usize = 1 << 20;
 /// Number of chunks written concurrently. Writes to the same object wait for each other. More of them only
-/// slow down OSDs that share a disk (`docs/benchmarks/images.md`).
+/// slow down OSDs that share a disk (`docs/benchmarks.md`).
 pub const WRITES_AT_A_TIME: usize = 4;
 /// Number of chunks read concurrently: 16 MiB of memory, enough to keep every OSD busy.
 pub const READS_AT_A_TIME: usize = 16;

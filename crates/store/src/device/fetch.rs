@@ -2,7 +2,7 @@
 //!
 //! The index library reads its pages by blocking calls. Within an [`attempt`] such a call is abandoned. The engine
 //! then queues the read like any other, and repeats the lookup when the page is in memory.
-//! `docs/decisions/index-misses.md` has the reasons.
+//! `docs/internals/store.md` has the reasons.
 
 use super::{BlockingDevice, Geometry};
 use crate::error::StoreError;

@@ -1,7 +1,7 @@
 //! Queued operations on io_uring.
 //!
 //! A durable write has `RWF_DSYNC`. The kernel then uses FUA where the disk has it, and sends no flush to a disk without a
-//! volatile cache (`docs/decisions/store-device.md`).
+//! volatile cache (`docs/internals/store.md`).
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Lets a burst of small writes stay in the log (`docs/decisions/lazy-placement.md`).
+//! Lets a burst of small writes stay in the log (`docs/internals/store.md`).
 //!
 //! When too much logged data is in memory, it is *evicted*: only its position in the log is kept, and checkpoints store
 //! that. When the store is idle or the log half full, the oldest blocks are *reloaded*, and written back like others.

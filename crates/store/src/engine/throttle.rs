@@ -1,4 +1,4 @@
-//! Write throttle during a commit of the index (`docs/decisions/paced-checkpoints.md`).
+//! Write throttle during a commit of the index (`docs/internals/store.md`).
 //!
 //! Only the end of the commit frees log space. Writers that used up the rest early would stand still until then, which
 //! takes seconds if the index is much larger than its cache. So they get the rest as the commit advances.

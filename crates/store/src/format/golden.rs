@@ -453,7 +453,10 @@ fn the_index_library_keeps_its_file_format() {
     assert_eq!(&first[..9], b"redb\x1a\x0a\xa9\x0d\x0a");
     assert_eq!(first[12..16], 4096_u32.to_le_bytes(), "page size");
     let slot = 64 + 128 * usize::from(first[9] & 1);
-    assert_eq!(first[slot], 3, "the file format of the index library has changed: see docs/internals/format/store.md");
+    assert_eq!(
+        first[slot], 3,
+        "the file format of the index library has changed: see docs/internals/format/store.md"
+    );
 }
 
 #[test]

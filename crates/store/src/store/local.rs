@@ -1,4 +1,4 @@
-//! A store without a thread of its own, for a caller with an event loop (`docs/decisions/store-thread.md`).
+//! A store without a thread of its own, for a caller with an event loop (`docs/internals/store.md`).
 
 use super::{Completion, Handle, Held, Queue, REST_AFTER, Request, Shared, Store, take_in, thread_error};
 use crate::device::Waker;

@@ -1,5 +1,5 @@
 //! When images are deleted from the trash: by their own time, by a task, or by a purge schedule.
-//! `docs/format/ceph-mgr.md` has the commands and the stored forms.
+//! `docs/internals/ceph.md` has the commands and the stored forms.
 
 mod command;
 mod schedule;

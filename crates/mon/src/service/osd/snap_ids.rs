@@ -1,4 +1,4 @@
-//! The ids of a pool's snapshots, and the namespaces that own them. `docs/decisions/namespace-rights.md` has the reasons.
+//! The ids of a pool's snapshots, and the namespaces that own them. `docs/internals/certificates.md` has the reasons.
 //!
 //! Releasing an id deletes the snapshot's data in all namespaces of the pool. Ceph's clients name no namespace, so the
 //! owner of an id, or the origin of a release, may be unknown. In a pool with tenants such a release is *deferred*,

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 /// Maximum length of the data in a record, in bytes (RFC 8446 §5.1).
 pub(super) const DATA_LEN_MAX: usize = 16 << 10;
 /// Size of the buffers for received and for encrypted records, in bytes. Smaller ones cost more system calls
-/// (`docs/decisions/tls-records.md`).
+/// (`docs/internals/network.md`).
 const RECORDS_LEN: usize = 256 << 10;
 /// Page size in bytes.
 const PAGE_LEN: usize = 4096;

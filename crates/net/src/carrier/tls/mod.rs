@@ -2,7 +2,7 @@
 //!
 //! Records are read into a buffer of the thread, and decrypted from there into the reader's memory. What is sent is
 //! encrypted into another buffer of the thread and written with one system call. A stream itself keeps only what is
-//! incomplete (`docs/decisions/tls-records.md`).
+//! incomplete (`docs/internals/network.md`).
 
 mod buffer;
 mod records;

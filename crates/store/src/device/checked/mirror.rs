@@ -1,4 +1,4 @@
-//! The second copy of the index (`docs/decisions/index-mirror.md`).
+//! The second copy of the index (`docs/internals/store.md`).
 //!
 //! Each block in the first half of the region has a *mirror* at the same place in the second half, unless the library
 //! uses that place. A copy counts only if it matches its checksum, so the two need no order between them.
