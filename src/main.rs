@@ -2,6 +2,8 @@
 
 mod cmd;
 #[cfg(test)]
+mod command_reference;
+#[cfg(test)]
 mod quoted_commands;
 #[cfg(test)]
 mod routed_commands;

@@ -95,7 +95,7 @@ fn blocks(document: &str) -> Vec<String> {
     commands
 }
 
-/// Commands in the first cells of the tables in `docs/reference/commands.md`. They omit `cairn`, and mark optional
+/// Commands in the first cells of the tables in `docs/reference/output.md`. They omit `cairn`, and mark optional
 /// parts and choices.
 fn usages(document: &str) -> Vec<String> {
     let cells = document.lines().filter_map(|line| line.strip_prefix("| `"));
@@ -177,6 +177,8 @@ fn every_quoted_command_exists() {
     for dir in ["src", "crates", "docs"] {
         files(&root.join(dir), &mut paths);
     }
+    // Its texts are checked where they come from.
+    paths.retain(|path| !path.ends_with(crate::command_reference::DOCUMENT));
     // Building it takes far longer than parsing a command.
     let mut cli = Cli::command();
     let (mut wrong, mut count) = (Vec::new(), 0);
@@ -187,11 +189,11 @@ fn every_quoted_command_exists() {
         if is_document {
             commands.extend(blocks(&source));
         }
-        if path.ends_with("docs/reference/commands.md") {
+        if path.ends_with("docs/reference/output.md") {
             commands.extend(usages(&source));
         }
         // Skip this file's own examples and abbreviated commands.
-        commands.retain(|command| !command.contains('…') || path.ends_with("docs/reference/commands.md"));
+        commands.retain(|command| !command.contains('…') || path.ends_with("docs/reference/output.md"));
         for command in commands {
             for words in expand(&command) {
                 count += 1;

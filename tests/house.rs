@@ -164,7 +164,9 @@ fn operators_find_every_health_code() {
 fn lines_of_prose_are_short() {
     let mut wrong = Vec::new();
     // Several people add to the changelog at once, and a merge would keep both forms of an entry that changed.
-    for (name, text) in files("md").iter().filter(|(name, _)| name != "CHANGELOG.md") {
+    // The reference of commands is generated.
+    let is_wrapped = |name: &str| name != "CHANGELOG.md" && name != "docs/reference/commands.md";
+    for (name, text) in files("md").iter().filter(|(name, _)| is_wrapped(name)) {
         let long = prose(text)
             .map(|(at, line)| (at, line, line.chars().count()))
             .filter(|(_, line, columns)| !line.starts_with('|') && *columns > COLUMNS_MAX);

@@ -1,4 +1,4 @@
-//! Runs every command of `docs/reference/commands.md` on a cluster, and checks that it prints the JSON keys that the
+//! Runs every command of `docs/reference/output.md` on a cluster, and checks that it prints the JSON keys that the
 //! document lists.
 
 use crate::harness::{Cluster, soon};
@@ -371,7 +371,7 @@ fn first_document(mut command: Command) -> Value {
 
 #[test]
 fn every_command_of_the_reference_runs_and_prints_what_it_says() {
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/commands.md");
+    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/output.md");
     let rows = rows(&std::fs::read_to_string(document).unwrap());
     let cluster = Cluster::new();
     cluster.ok(&["up", "--detach", "--mons", "1", "--osd-size", "1GiB"]);
