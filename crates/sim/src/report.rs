@@ -109,7 +109,7 @@ impl Totals {
         )
     }
 
-    /// The table of figures for `docs/internals/testing.md`.
+    /// The figures of all runs, as a table in Markdown.
     pub fn table(&self, options: Options, commit: &str, wall_s: f64) -> String {
         let mut rows = vec![
             (format!("profile {} at", options.profile), commit.to_owned()),

@@ -4,7 +4,7 @@
 //!
 //! The *frontend*, usually QEMU, hands over that memory and the virtqueues through a unix socket. The protocol is
 //! specified at <https://www.qemu.org/docs/master/interop/vhost-user.html>, and the device in section 5.2 of
-//! virtio 1.2. `docs/guide/vhost.md` has the features, the limits and a map of the files.
+//! virtio 1.2. `docs/guide/vhost.md` has the features and the limits.
 
 mod buffers;
 mod config;

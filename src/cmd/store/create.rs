@@ -24,8 +24,8 @@ pub struct Args {
     /// UUID of the cluster [default: assigned later]
     #[arg(long, value_name = "UUID", value_parser = text::parse_fsid)]
     fsid: Option<Fsid>,
-    /// Size of the log, rounded up to a power of two, 128KiB to 4GiB [default: 1/16 of the device, at most
-    /// 256MiB]
+    /// Size of the log, rounded up to a power of two, 128KiB to 4GiB [default: by the size of the device, at
+    /// most 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = text::parse_size)]
     log_size: Option<u64>,
     /// Size of the metadata index [default: 1/32 of the device, at least 4MiB]

@@ -239,7 +239,7 @@ pub struct Set {
     /// pause: clients neither read nor write. noout: OSDs that are down stay in. nodown: failure reports do not mark OSDs
     /// down. noup: OSDs that start are not marked up. noin: OSDs that come back are not marked in. nobackfill: no backfill
     /// starts. norebalance: no backfill starts of groups that have all their copies. norecover: only objects that clients ask for are
-    /// recovered by log
+    /// recovered by log. noscrub: no scheduled scrub starts
     #[arg(value_parser = parse_flag)]
     flag: OsdFlag,
 }
@@ -284,7 +284,8 @@ impl Action for Unset {
 /// A fenced process cannot reconnect, but a restarted one can. OSDs on a fenced host keep running.
 #[derive(clap::Args)]
 pub struct Block {
-    /// session:NUMBER for one client session, host:NAME for every client on a machine
+    /// session:NUMBER for one client session, host:NAME for every client on a machine, network:192.0.2.0/24 for Ceph's
+    /// clients there
     #[arg(value_name = "WHO")]
     who: Fenced,
     /// Time until the entry expires
