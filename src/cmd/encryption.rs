@@ -48,10 +48,23 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Status => block_on(status(context)),
         // The recovery key is printed before the wait, which may be interrupted.
-        Command::Protect(call) => act(context, &call).and_then(|()| block_on(wait_for_osds(context))),
+        Command::Protect(call) => protect(context, &call).and_then(|()| block_on(wait_for_osds(context))),
         Command::Unprotect(call) => act(context, &call).and_then(|()| block_on(wait_for_osds(context))),
         Command::Unlock(args) => block_on(unlock(context, &args)),
         Command::Convert(call) => act(context, &call),
+    }
+}
+
+/// An error may come after the change, such as that of a full disk under the output.
+fn protect(context: &Context, call: &Call<Protect>) -> anyhow::Result<()> {
+    let recovery_key =
+        || block_on(async { Ok(context.session().await?.mon.nodes().await?.keys.policy.recovery()) });
+    let before = recovery_key()?;
+    match act(context, call) {
+        Err(error) if recovery_key().is_ok_and(|now| now != before) => Err(error.context(
+            "the recovery key was replaced, but not shown: run `cairn encryption protect --new-recovery-key` now",
+        )),
+        outcome => outcome,
     }
 }
 
@@ -115,7 +128,7 @@ async fn status(context: &Context) -> anyhow::Result<()> {
         _ => format!("Key protection is on: only recovery key {id} unlocks the OSDs.\n"),
     };
     if keys.states(&map).any(|(osd, state)| matches!(describe(&keys, osd, state).0, "outdated" | "locked")) {
-        text += "An OSD that has not run since a change of the recovery key still needs the former one.\n";
+        text += "If the recovery key was replaced, an OSD that is outdated or locked may still need a former one.\n";
     }
     if let Some(osd) = keys.converting {
         text += &format!(
@@ -135,7 +148,10 @@ async fn wait_for_osds(context: &Context) -> anyhow::Result<()> {
         let behind =
             keys.states(&map).filter(|(_, state)| state.map_or(is_on, |state| !keys.is_current(state)));
         let behind: Vec<(OsdId, Option<KeyState>)> = behind.collect();
-        let Some((osd, _)) = behind.iter().find(|(osd, state)| state.is_some() && map.is_up(*osd)) else {
+        let Some((osd, _)) = behind
+            .iter()
+            .find(|(osd, state)| state.is_some_and(|state| state != KeyState::Locked) && map.is_up(*osd))
+        else {
             for (osd, state) in behind {
                 let why = match state {
                     None => describe(&keys, osd, state).1,

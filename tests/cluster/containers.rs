@@ -94,7 +94,7 @@ fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
     sh(
         host,
         "cairn vm create web --template vms/tiny --disk 32MiB --memory 192MiB --cpus 1 --net bridge=br0 --net user \
-         --ip 10.99.0.7/24 --ssh-key ann",
+         --ip 10.99.0.7/24 --allow-source 10.99.0.9 --ssh-key ann",
     );
 
     host.refused(&["vm", "disk", "detach", "web", "disk1"], "the modules of its kernel");

@@ -15,7 +15,7 @@ const MARKERS: [&str; 2] = [MARKER, "cairn-backups.copy"];
 
 /// The key of the backups, sealed to the recovery key of the cluster that has drawn it.
 const SEALED_KEY: &str = "cairn-backups.key";
-const SEALED_KEY_LEN_MAX: u64 = 4096;
+const SEALED_KEY_LEN_MAX: u64 = 8192;
 
 /// The content of a marker.
 #[derive(Clone, PartialEq)]

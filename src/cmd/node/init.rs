@@ -25,7 +25,7 @@ pub struct Args {
     #[arg(long, requires = "device")]
     single: bool,
     /// With --adopt: an OSD whose disk is lost, too
-    #[arg(long, value_name = "OSD", value_parser = crate::cmd::osd::parse_osd, requires = "adopt")]
+    #[arg(long, value_name = "OSD", value_parser = crate::cmd::osd::parse_osd, value_delimiter = ',', requires = "adopt")]
     without: Vec<cairn_types::OsdId>,
     /// With --adopt: files of `cairn store export-maps` for the OSDs of other machines, which join afterwards
     #[arg(long, value_name = "FILE", value_delimiter = ',', requires = "adopt")]

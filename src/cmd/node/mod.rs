@@ -228,7 +228,8 @@ fn check(args: &MachineArgs) -> anyhow::Result<Opener> {
                  terminal"
             );
         }
-        Disk::open(device, false)?;
+        Disk::open(device, false)
+            .context("this command overwrites no disk, as `cairn osd create` can afterwards")?;
     }
     Ok(opener)
 }

@@ -131,6 +131,28 @@ fn the_data_disks_are_enough_without_the_recovery_key() {
 }
 
 #[test]
+fn the_disks_of_one_machine_continue_with_the_recovery_key() {
+    let hosts = Hosts::new(2);
+    let [first, second] = hosts.all() else { panic!() };
+    new_disk(first, "data");
+    std::fs::write(first.path("key"), first.ok(&words(&init(first, "--single --device data")))).unwrap();
+    // The second machine then has no data.
+    first.ok(&words("osd set norebalance"));
+    import(first, "vms/old", 8);
+    second.join(&first.invite());
+    soon("its key is sealed", || states(first) == ["protected"]);
+    second.ok(&["osd", "create", "--dir", "DIR", "--device", &new_disk(second, "data")]);
+    first.wait_for("both are up", |status| status["osd"]["up"] == 2);
+    hosts.all().iter().for_each(reinstall);
+    let init = init(first, "--adopt data --without 1");
+    first.refused(&words(&init), "--recovery-key");
+    first.ok(&words(&format!("{init} --recovery-key key")));
+    first.ok(&words("osd destroy 1 --yes --force"));
+    first.ok(&words("osd out 1"));
+    soon("the image is back", || has(first, "vms/old", 8));
+}
+
+#[test]
 fn disks_that_leave_the_cluster_open_for_nobody() {
     let hosts = Hosts::new(4);
     let (disks, [first, second, third, fourth]) = (sealed_cluster(&hosts), hosts.all()) else { panic!() };
@@ -176,16 +198,20 @@ fn new_backup_targets_are_encrypted_and_open_with_the_recovery_key() {
     assert_eq!(add("alone --path alone"), json!(null));
     second.join(&first.invite());
     std::fs::write(first.path("nas.key"), add("nas --path nas").as_str().expect("a key")).unwrap();
+    sh(first, "echo Saved with other words: $(cat nas.key) >nas.txt");
     assert_eq!([add("alone"), add("clear --path clear --no-encryption")], [json!(null), json!(null)]);
     sh(first, "for target in nas clear; do cairn backup create web --target $target || exit; done");
     assert_eq!(sh(first, "grep -rl '^cairn-encrypted1' nas clear | cut -d/ -f1 | sort -u"), "nas");
 
     let verify = |file| format!("backup verify --path nas --key-file {file}");
     first.refused(&words("backup verify --path nas"), "are encrypted");
-    ["key", "nas.key"].into_iter().for_each(|file| _ = first.ok(&words(&verify(file))));
+    ["key", "nas.key", "nas.txt"].into_iter().for_each(|file| _ = first.ok(&words(&verify(file))));
     std::fs::write(first.path("new"), first.ok(&words("encryption protect --new-recovery-key"))).unwrap();
     assert_eq!(first.json(&words("encryption status"))["holders"], json!([]), "it stays basic");
+    ["key", "new"].into_iter().for_each(|file| _ = first.ok(&words(&verify(file))));
     first.ok(&words("backup create web --target nas"));
     first.ok(&words(&verify("new")));
     first.refused(&words(&verify("key")), "wrong recovery key");
+    let said = sh(first, "cairn encryption protect --new-recovery-key 2>&1 >/dev/full || true");
+    assert!(said.contains("was replaced, but not shown"), "{said}");
 }

@@ -135,7 +135,7 @@ impl Action for Add {
             && target.is_new()?
         {
             let new = key.insert(Key::generate()?);
-            backup_key::seal(&target, new, recovery)?;
+            backup_key::seal(&target, new, &[recovery])?;
             drawn = Some(new.reveal());
         }
         let target = target.with_key(key.clone())?;

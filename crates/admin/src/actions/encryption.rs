@@ -4,6 +4,7 @@ use super::node::job_on;
 use super::prelude::*;
 use crate::job;
 use crate::local::adopt::machine_of;
+use crate::vm::backup_key;
 use cairn_mon_api::keys::{
     BASIC_LEVEL, BeginBasic, HOLDERS_MIN, KeyCommand, KeyMap, KeyPolicy, KeyState, Protection,
 };
@@ -184,6 +185,12 @@ impl Action for Protect {
                 (key.public(), Some(key))
             }
         };
+        let mut missed = Vec::new();
+        if new.is_some() {
+            missed = backup_key::add_recovery_key(admin, policy.recovery(), public).await?;
+        }
+        let has_former_key =
+            policy.recovery().is_some() || nodes.keys.has_sealed_disk(&admin.mon().osd_map().await?);
         let how = if is_basic {
             let map = admin.mon().osd_map().await?;
             if map.levels.cluster < BASIC_LEVEL {
@@ -199,20 +206,19 @@ impl Action for Protect {
             admin.change(KeyCommand::Protect { from, to: Protection::Machines(public) }.into()).await?;
             "Key protection is on. Any two machines with a monitor unlock the OSDs."
         };
-        let of_key = match (&new, policy.recovery()) {
-            (Some(key), Some(former)) => format!(
-                "{} Keep key {} until each OSD has run, and each backup target has had its next backup.",
-                present(key),
-                key_id(&former)
+        let mut of_key = match &new {
+            Some(key) => present(key),
+            None => format!(
+                "Recovery key {} stays valid; if it is lost, add --new-recovery-key.",
+                key_id(&public)
             ),
-            (Some(key), None) => present(key),
-            (None, _) => {
-                format!(
-                    "Recovery key {} stays valid; if it is lost, add --new-recovery-key.",
-                    key_id(&public)
-                )
-            }
         };
+        if new.is_some() && has_former_key {
+            of_key += "\nKeep the former recovery keys until `cairn encryption status` shows no OSD as outdated or locked.";
+        }
+        for target in missed {
+            of_key += &format!("\nBackup target {target} needs a former key until its next backup.");
+        }
         // No further call may fail before the key is shown.
         let protection = match (is_basic, is_manual) {
             (true, _) if !policy.is_sealed() && nodes.nodes.len() < 2 => "off",

@@ -170,10 +170,17 @@ impl Action for Remove {
                 crate::last_replicas::check_final(admin, &osds, self.force).await?,
             )
         };
+        let was_sealed = admin.mon().nodes().await?.keys.policy.is_sealed();
         job::carry_out(&admin.session, &mut RemoveNode::new(node.clone()).with(down_osds), &admin.command())
             .await?;
+        let is_exposed = was_sealed && !admin.mon().nodes().await?.keys.policy.is_sealed();
+        let of_disks = if is_exposed {
+            " With one machine, each disk has its key again, so a thief can read it."
+        } else {
+            ""
+        };
         done(
-            format!("{node} is removed. Nothing of it may connect any more.{of_key}{of_osds}"),
+            format!("{node} is removed. Nothing of it may connect any more.{of_key}{of_osds}{of_disks}"),
             Removed { removed: node.to_string() },
         )
     }

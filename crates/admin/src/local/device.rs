@@ -100,6 +100,9 @@ fn existing(path: &Path, size: Option<u64>, force: bool) -> anyhow::Result<Arc<F
 pub fn refuse_content(medium: &FileMedium, path: &Path, option: &str) -> anyhow::Result<()> {
     match Superblock::read(medium) {
         Err(StoreError::NotAStore) => {}
+        Ok(found) if found.key_area().is_some_and(cairn_store::keys::KeyArea::is_erased) => {
+            bail!("{} holds a destroyed OSD, whose key is erased; overwrite it with {option}", path.display())
+        }
         Ok(found) => bail!(
             "{} already holds a store (store {}, OSD {}); inspect it with `cairn store info`, take its OSD over with `cairn osd adopt`, or overwrite it with {option}",
             path.display(),

@@ -89,10 +89,12 @@ impl Revival {
             map.auth.iter().filter(|(_, entity)| entity.rights == Rights::Machine && !entity.is_revoked());
         if let several @ [_, _, ..] = &machines.map(|(name, _)| name.id()).collect::<Vec<_>>()[..]
             && files.is_empty()
+            && without.is_empty()
         {
             bail!(
                 "these disks belong to a cluster of {}: join that with `cairn node join TOKEN --adopt DISK`. If \
-                 all its system disks are lost, run `cairn store export-maps` for the other machines' disks, and add --maps FILE",
+                 all its system disks are lost, run `cairn store export-maps` for the other machines' disks, and add --maps FILE; \
+                 name the OSDs of lost disks in --without",
                 several.join(", ")
             );
         }

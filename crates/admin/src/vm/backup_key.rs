@@ -1,10 +1,11 @@
 //! The key of a backup target. One that the cluster has drawn also lies in the target, sealed to the recovery key: an
 //! operator who has saved no other key can still restore.
 
+use super::targets;
 use crate::{Admin, progress, sentence};
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use cairn_backup::{Key, Target};
-use cairn_store::keys::{DiskKey, KeyArea, Locked, RecoveryKey};
+use cairn_store::keys::{DiskKey, KEY_AREA_BYTES, KeyArea, Locked, RecoveryKey};
 use cairn_types::{KeyRecipients, OsdId};
 use std::path::Path;
 
@@ -14,7 +15,9 @@ const OWNER: [u8; 16] = *b"cairn-backup-key";
 /// Reads a file with the key of the backups in `target`, or with the recovery key that opens it.
 pub fn read(file: &Path, target: &Target) -> anyhow::Result<Key> {
     let text = cairn_files::text::read(file)?;
-    let error = match Key::parse(&text) {
+    // It may be the saved output of `backup target add`.
+    let word = || text.split([' ', '\r', '\n', '"']).find_map(|word| Key::parse(word).ok());
+    let error = match Key::parse(&text).or_else(|error| word().ok_or(error)) {
         Ok(key) => return Ok(key),
         Err(error) => error,
     };
@@ -22,9 +25,9 @@ pub fn read(file: &Path, target: &Target) -> anyhow::Result<Key> {
         return Err(error).with_context(|| format!("{} has no key", file.display()));
     };
     let unseal = || {
-        let recovery = RecoveryKey::find(text.as_bytes())?;
-        let area =
-            KeyArea::decode(&sealed, &OWNER).map_err(|_| anyhow!("the file cairn-backups.key is damaged"))?;
+        let (recovery, areas) = (RecoveryKey::find(text.as_bytes())?, decode(&sealed));
+        let area = areas.iter().find(|area| recipient(area) == Some(recovery.public())).or(areas.last());
+        let area = area.context("the file cairn-backups.key is damaged")?.clone();
         anyhow::Ok(Locked { osd: OsdId(0), store: OWNER, area }.recover(&recovery)?)
     };
     let key = unseal()
@@ -32,20 +35,58 @@ pub fn read(file: &Path, target: &Target) -> anyhow::Result<Key> {
     Ok(Key::from_bytes(*key.as_bytes()))
 }
 
-/// Writes the key to its target, sealed to this recovery key.
-pub fn seal(target: &Target, key: &Key, recovery: [u8; 32]) -> anyhow::Result<()> {
-    let recipients = KeyRecipients::new(recovery, Default::default());
-    let area = KeyArea::new(&DiskKey::from_bytes(*key.as_bytes()), OWNER, Some(&recipients), &[])?;
-    target.set_sealed_key(&area.encode(&OWNER))
+fn decode(sealed: &[u8]) -> Vec<KeyArea> {
+    sealed.chunks(KEY_AREA_BYTES).filter_map(|area| KeyArea::decode(area, &OWNER).ok()).collect()
 }
 
-/// Seals a sealed key again if the cluster has another recovery key by now. A failure must not cost a backup.
+fn recipient(area: &KeyArea) -> Option<[u8; 32]> {
+    Some(area.recipients()?.recovery)
+}
+
+/// Writes the key to its target, sealed to each of these recovery keys.
+pub fn seal(target: &Target, key: &Key, recovery_keys: &[[u8; 32]]) -> anyhow::Result<()> {
+    let mut sealed = Vec::new();
+    for recovery in recovery_keys {
+        let recipients = KeyRecipients::new(*recovery, Default::default());
+        sealed.extend(
+            KeyArea::new(&DiskKey::from_bytes(*key.as_bytes()), OWNER, Some(&recipients), &[])?
+                .encode(&OWNER),
+        );
+    }
+    target.set_sealed_key(&sealed)
+}
+
+/// Lets a recovery key open all targets before it replaces the `former` one, which works until their next backup.
+/// Returns the targets that cannot be reached.
+pub async fn add_recovery_key(
+    admin: &Admin,
+    former: Option<[u8; 32]>,
+    new: [u8; 32],
+) -> anyhow::Result<Vec<String>> {
+    let mut missed = Vec::new();
+    for (name, known) in &targets::all(admin.mon()).await? {
+        let Some(key) = targets::key_of(known) else { continue };
+        let add = || {
+            let target = targets::open(name, known)?;
+            let Some(sealed) = target.sealed_key()? else { return Ok(()) };
+            let former = former.or_else(|| decode(&sealed).last().and_then(recipient));
+            seal(&target, &key, &Vec::from_iter(former.into_iter().chain([new])))
+        };
+        if let Err(error) = add() {
+            progress::note(&sentence(&error));
+            missed.push(name.clone());
+        }
+    }
+    Ok(missed)
+}
+
+/// Seals a sealed key to the present recovery key alone. A failure must not cost a backup.
 pub async fn reseal(admin: &Admin, target: &Target, key: Option<&Key>) {
     let resealed = async {
         let Some((key, sealed)) = key.zip(target.sealed_key()?) else { return Ok(()) };
-        let has = KeyArea::decode(&sealed, &OWNER).ok().and_then(|area| Some(area.recipients()?.recovery));
+        let has: Vec<_> = decode(&sealed).iter().filter_map(recipient).collect();
         match admin.mon().nodes().await?.keys.policy.recovery() {
-            Some(wanted) if Some(wanted) != has => seal(target, key, wanted),
+            Some(wanted) if has != [wanted] => seal(target, key, &[wanted]),
             _ => Ok(()),
         }
     };

@@ -34,8 +34,8 @@ pub enum KeyError {
     WrongKey,
     /// The recovery key is well-formed, but the store is sealed to another one.
     #[error(
-        "wrong recovery key: this is key {given}, but the disk needs key {needed}; a disk that was offline while the \
-         key was replaced needs the former one"
+        "wrong recovery key: this is key {given}, but key {needed} is needed; a disk or backup target that was \
+         offline while the key was replaced needs the former one"
     )]
     WrongRecoveryKey {
         /// Id of the key that was given.
