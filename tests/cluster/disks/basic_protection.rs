@@ -136,20 +136,16 @@ fn the_disks_of_one_machine_continue_with_the_recovery_key() {
     let [first, second] = hosts.all() else { panic!() };
     new_disk(first, "data");
     std::fs::write(first.path("key"), first.ok(&words(&init(first, "--single --device data")))).unwrap();
-    // The second machine then has no data.
-    first.ok(&words("osd set norebalance"));
-    import(first, "vms/old", 8);
-    second.join(&first.invite());
-    soon("its key is sealed", || states(first) == ["protected"]);
-    second.ok(&["osd", "create", "--dir", "DIR", "--device", &new_disk(second, "data")]);
-    first.wait_for("both are up", |status| status["osd"]["up"] == 2);
+    second.join_with(&first.invite(), &["--device", &new_disk(second, "data")]);
+    first.ok(&words("pool create two --size 2 --min-size 1 --pg-num 8"));
+    first.wait_for("both have all data", |status| is_clean(status) && status["osd"]["up"] == 2);
+    import(first, "two/old", 8);
+    soon("the keys are sealed", || states(first) == ["protected"; 2]);
     hosts.all().iter().for_each(reinstall);
     let init = init(first, "--adopt data --without 1");
     first.refused(&words(&init), "--recovery-key");
     first.ok(&words(&format!("{init} --recovery-key key")));
-    first.ok(&words("osd destroy 1 --yes --force"));
-    first.ok(&words("osd out 1"));
-    soon("the image is back", || has(first, "vms/old", 8));
+    soon("the image is back", || has(first, "two/old", 8));
 }
 
 #[test]
