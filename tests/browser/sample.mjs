@@ -64,7 +64,7 @@ function details(vm, note) {
       { ...disk, id: 'disk1', image: 'vms/web-1.disk1', size: 500 * GIB, iops: 2000 },
       { ...disk, id: 'disk2', image: 'vms/debian-13.iso', size: 754 * MIB, kind: 'cdrom', bus: 'sata' },
     ],
-    nets: [{ id: 'net0', mac: '02:5e:91:0c:44:7a', model: 'virtio', bridge: 'br0', vlan: 20, mtu: null, forwards: [], spec: 'bridge=br0,vlan=20' }],
+    nets: [{ id: 'net0', mac: '02:5e:91:0c:44:7a', model: 'virtio', bridge: 'br0', vlan: 20, mtu: null, forwards: [], allowed_ports: [], spec: 'bridge=br0,vlan=20' }],
     guest: { on_panic: 'restart', user: 'ann', has_password: true, has_user_data: true, ssh_keys: [`ssh-ed25519 AAAA ${note}`], ip: ['10.20.0.10/24'], gateway: ['10.20.0.1'], dns: ['10.20.0.1'] },
   };
   return {

@@ -120,7 +120,11 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   assert.deepEqual(json('vm', 'ls'), []);
   for (const image of ['vms/cloud', 'vms/rescue.iso']) cairn('image', 'rm', image);
   await page.goto('/backups');
-  await change(page, 'Remove target nas');
-  assert.deepEqual(conflicts, ['/api/v1/actions/vm/snap/rollback']);
+  await page.getByRole('button', { name: 'Remove target nas', exact: true }).click();
+  await answer(page, {});
+  // Its backups are encrypted, so the dialog asks once more.
+  await answer(page, { 'I have its key': true });
+  await page.getByRole('dialog').waitFor({ state: 'hidden' });
+  assert.deepEqual(conflicts, ['/api/v1/actions/vm/snap/rollback', '/api/v1/actions/backup/target/rm']);
   // A request for a VM may be under way while it is renamed or removed.
 }, { expected: /status of (404|409|422)/ }));

@@ -21,7 +21,7 @@ impl Server<'_> {
             self.ok("cairn backup restore v --as copy >/dev/null 2>&1; grep -c /mnt/cairn/nas /proc/mounts"),
             "1\n"
         );
-        self.ok("cairn backup target rm nas; rmdir /mnt/cairn");
+        self.ok("cairn backup target rm nas --force; rmdir /mnt/cairn");
     }
 
     fn runs_a_confined_tpm(&self) {

@@ -60,7 +60,8 @@ export function backups(cluster) {
         name, remark(nfs ?? path), bytes(free), problem ? h('span', { class: 'remark' }, state(problem, false)) : badge(['available', 'good']),
         isAdmin && button('Remove', () => confirm({
           title: `Remove target ${name}`, verb: 'Remove', isDangerous: true, note: 'The backups stay in its directory.',
-          call: () => ['backup target rm', { name }], done: 'The target is removed',
+          override: { name: 'force', label: 'I have its key' },
+          call: ({ force }) => ['backup target rm', { name }, { force }], done: 'The target is removed',
         }), `target ${name}`),
       ]), 'There is no target. A target is an NFS export, or a directory that every machine has.', isAdmin && button('Add a target', addTarget)),
       targets.length > 0 && jobs(targets, cluster),
