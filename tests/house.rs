@@ -268,3 +268,30 @@ fn each_file_of_tests_is_listed() {
     }
     none(&unlisted);
 }
+
+/// What a retired level has stored is still decoded, but nothing behaves as it did then.
+#[test]
+fn only_codecs_and_migrations_name_a_retired_level() {
+    const MAY: [&str; 10] = [
+        "crates/migrate/",
+        "crates/wire/",
+        "crates/core/src/kit/schema",
+        "crates/types/src/level.rs",
+        "crates/types/src/build.rs",
+        "crates/types/src/health.rs",
+        "crates/mon-api/src/message.rs",
+        "crates/mon/src/monitor/format.rs",
+        "crates/osd/src/persist/",
+        "crates/store/src/engine/reshape.rs",
+    ];
+    let mut wrong = Vec::new();
+    for (name, text) in files("rs") {
+        let is_test = name.contains("tests") || name.starts_with("crates/sim/");
+        let names_one =
+            ["Level::FIRST", "Level(1)", "Level(2)", "Level(3)"].iter().any(|level| text.contains(level));
+        if names_one && !is_test && !MAY.iter().any(|allowed| name.starts_with(allowed)) {
+            wrong.push(format!("{name} names a level below 4"));
+        }
+    }
+    none(&wrong);
+}

@@ -65,7 +65,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Pause(args) => (args, |layout, name| signal(layout, name, Signal::STOP, "paused")),
         Command::Resume(args) => (args, |layout, name| signal(layout, name, Signal::CONT, "resumed")),
     };
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let (name, (state, pid)) = match &args.name {
         Target::Daemon(name) => {
             local::check_known(&layout, name)?;

@@ -3,9 +3,9 @@
 use super::output::columns;
 use super::session::block_on;
 use super::{Context, Format, act, print, print_json};
+use crate::local::DEFAULT_DIR;
 use crate::local::opener::RecoveryArg;
 use crate::local::unlock::unlock_all;
-use crate::local::{self, DEFAULT_DIR};
 use anyhow::{bail, ensure};
 use cairn_admin::Call;
 use cairn_admin::actions::encryption::{Convert, KeyProtection, NEEDS_MACHINES, Protect, Unprotect};
@@ -170,7 +170,7 @@ async fn wait_for_osds(context: &Context) -> anyhow::Result<()> {
 }
 
 async fn unlock(context: &Context, args: &UnlockArgs) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let opener = args.recovery.read()?;
     let (mut unlocked, mut failures) = (Vec::new(), Vec::new());
     for (osd, outcome) in unlock_all(&layout, &opener).await? {

@@ -1,7 +1,7 @@
 //! `cairn health`.
 
 use super::session::block_on;
-use super::{Context, Format, print, print_json, versions};
+use super::{Context, Format, print, print_json};
 use cairn_types::{Health, HealthStatus, Severity};
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -17,7 +17,6 @@ pub fn run(context: &Context) -> anyhow::Result<ExitCode> {
         let session = context.session().await?;
         let mut health = session.mon.health().await?;
         context.follow_monitors(&session.mon).await;
-        versions::complete_health(&session, &mut health).await;
         if let Some(check) = health.checks.get_mut(&cairn_types::HealthCode::ShardsUnavailable)
             && check.detail.iter().any(|line| line.starts_with("the image"))
             && let Ok(admin) = context.admin(None).await

@@ -18,9 +18,7 @@ pub fn run(context: &Context, subject: Subject) -> anyhow::Result<()> {
         return print_json(&history);
     }
     if history.events.is_empty() {
-        return print(
-            "Nothing is recorded yet. After an upgrade, the history begins with `cairn upgrade finish`.\n",
-        );
+        return print("Nothing is recorded yet.\n");
     }
     let periods = history.availability.iter().map(|it| {
         // Rounding up would hide a short outage.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub fn conf(context: &Context) -> anyhow::Result<ClientConf> {
     let env = std::env::var_os(CONF_ENV).filter(|path| !path.is_empty()).map(PathBuf::from);
     let path = find(context.conf.as_deref(), env.as_deref())?;
-    local::legacy::refuse_client(&path)?;
+    cairn_migrate::detect::refuse_client(&path)?;
     Ok(ClientConf::load(&path)?)
 }
 
@@ -21,7 +21,7 @@ impl Context {
     /// Starts a session for actions. `dir` is the value of `--dir`, if the action works on this machine's files.
     pub async fn admin(&self, dir: Option<&Path>) -> anyhow::Result<Admin> {
         let conf = match dir {
-            Some(dir) => ClientConf::load(&local::open(&self.dir(dir)?)?.client_conf())?,
+            Some(dir) => ClientConf::load(&cairn_migrate::detect::open(&self.dir(dir)?)?.client_conf())?,
             None => conf(self)?,
         };
         Admin::local(&conf).await

@@ -2,7 +2,7 @@
 
 use super::session::block_on;
 use super::text::{bytes, counted};
-use super::{Context, Format, print, print_json, versions};
+use super::{Context, Format, print, print_json};
 use cairn_api::document::balancer::progress;
 use cairn_mon_api::Status;
 use std::fmt::Write;
@@ -11,9 +11,8 @@ use std::fmt::Write;
 pub fn run(context: &Context) -> anyhow::Result<()> {
     let status = block_on(async {
         let session = context.session().await?;
-        let mut status = session.mon.status().await?;
+        let status = session.mon.status().await?;
         context.follow_monitors(&session.mon).await;
-        versions::complete_health(&session, &mut status.health).await;
         Ok(status)
     })?;
     match context.format {

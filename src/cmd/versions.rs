@@ -2,7 +2,7 @@
 
 use super::session::block_on;
 use super::{Context, Format, print, print_json};
-pub use cairn_admin::versions::{complete_health, read};
+pub use cairn_admin::versions::read;
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
     let listing = block_on(async { read(&context.session().await?).await })?;

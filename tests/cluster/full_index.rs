@@ -1,5 +1,4 @@
-//! OSDs at level 1 whose index is full long before their disk. They must go on, and removing snapshots or finishing
-//! the upgrade must help.
+//! OSDs whose index cannot grow any more. They must go on, and removing snapshots must help.
 
 use crate::harness::nbd::{Command, Nbd};
 use crate::harness::served::Served;
@@ -75,7 +74,7 @@ impl Disk {
 /// `level`, which hours of snapshots would do.
 fn filled(level: impl Fn(&Usage) -> u64) -> Cluster {
     let cluster = Cluster::new();
-    cluster.ok(&["up", "--detach", "--mons", "1", "--osd-size", "128MiB", "--level", "1"]);
+    cluster.ok(&["up", "--detach", "--mons", "1", "--osd-size", "128MiB"]);
     cluster.ok(&["pool", "create", "p", "--pg-num", "2"]);
     let mut quiet = Disk::create(&cluster, "p/quiet", QUIET_MIB);
     cluster.ok(&["image", "snap", "create", "p/quiet@night"]);
@@ -142,7 +141,6 @@ fn discards_under_a_snapshot_fail_like_writes_until_the_index_has_room() {
     assert_eq!((before.len(), osd_pids(&cluster)), (3, before));
 }
 
-/// The release 80fdb4b4 could leave them so.
 #[test]
 fn osds_whose_index_is_beyond_its_limit_boot_recover_read_and_delete() {
     let cluster = filled(|usage| usage.index_bytes + 10_000);
@@ -154,19 +152,4 @@ fn osds_whose_index_is_beyond_its_limit_boot_recover_read_and_delete() {
     cluster.ok(&["image", "rm", "p/busy"]);
     soon("writes go on", || quiet.write(MIB));
     quiet.check(&[false; QUIET_MIB as usize]);
-}
-
-#[test]
-fn a_full_index_grows_once_the_upgrade_is_finished() {
-    let cluster = filled(|usage| usage.index_bytes + 10_000);
-    let (before, mut quiet) = (osd_pids(&cluster), Disk::open(&cluster, "p/quiet"));
-    assert!(!quiet.write(MIB));
-    soon("the level rises", || cluster.command(&["upgrade", "finish"]).output().unwrap().status.success());
-    soon("writes go on", || quiet.write(MIB));
-    assert!((0..QUIET_MIB).all(|mib| quiet.discard(mib)));
-    quiet.check(&[true; QUIET_MIB as usize]);
-    assert_eq!(osd_pids(&cluster), before);
-    soon("the metadata is reported", || {
-        cluster.json(&["osd", "df"])["osds"][0]["metadata_bytes"].as_u64() > Some(15 * MIB)
-    });
 }

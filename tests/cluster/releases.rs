@@ -2,6 +2,7 @@
 
 mod level_2;
 mod level_3;
+mod migration;
 
 use crate::harness::released::{FAR, MACHINES, Released, document, isolated, path};
 use crate::harness::{soon, tools};
@@ -34,6 +35,9 @@ fn clusters_of_a6562508_have_all_that_was_stored() {
 }
 
 fn open(mut clusters: Released) {
+    if level(&clusters).is_retired() {
+        migration::kill_at_each_step(&mut clusters);
+    }
     check_stores_and_start(&mut clusters);
     answers_are_the_same(&clusters, |command| !is_sealed(command));
     everything_works(&clusters);
@@ -57,7 +61,7 @@ fn clusters_of_a6562508_reach_the_newest_level() {
 fn upgrade(mut clusters: Released) {
     clusters.start(&[&MACHINES[..], &[FAR]].concat());
     for conf in CONFS {
-        assert_eq!(clusters.json(&format!("versions {conf}"))["level"], level(&clusters).0);
+        assert_eq!(clusters.json(&format!("versions {conf}"))["level"], Level::OLDEST_RUNNING.0);
         assert_eq!(clusters.json(&format!("upgrade finish {conf}"))["level"], Level::NEWEST.0);
     }
     // Its OSDs are not encrypted, so nothing is sealed yet.

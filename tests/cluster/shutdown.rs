@@ -106,26 +106,21 @@ fn a_machine_is_not_safe_to_stop_while_its_vm_has_no_other_place() {
 }
 
 #[test]
-fn at_level_1_the_api_knows_that_a_vm_needs_its_machine() {
-    isolated(
-        "shutdown::at_level_1_the_api_knows_that_a_vm_needs_its_machine",
-        "80fdb4b4",
-        60,
-        |mut clusters| {
-            clusters.start(&MACHINES);
-            clusters.ok("vm create web --no-start --disk 1MiB --net none --memory 128MiB --cpus 1");
-            clusters.ok("rule add nodes web --on n1 --strict");
-            clusters.ok("vm start web");
-            let secrets = document(clusters.release, "secrets.json");
-            let bearer = format!("Authorization: Bearer {}", secrets["tokens"][0]["token"].as_str().unwrap());
-            soon("only its machine is needed", || {
-                let (_, all) = ask(WEB, "/api/v1/safe-to-stop", &["--header", &bearer], None);
-                all[0]["reasons"].to_string().contains("VM web has no other place") && all[1]["safe"] == true
-            });
-            assert_eq!(clusters.run("node safe-to-stop n1").status.code(), Some(3));
-            clusters.ok("vm stop web");
-        },
-    );
+fn the_api_knows_that_a_vm_needs_its_machine() {
+    isolated("shutdown::the_api_knows_that_a_vm_needs_its_machine", "80fdb4b4", 60, |mut clusters| {
+        clusters.start(&MACHINES);
+        clusters.ok("vm create web --no-start --disk 1MiB --net none --memory 128MiB --cpus 1");
+        clusters.ok("rule add nodes web --on n1 --strict");
+        clusters.ok("vm start web");
+        let secrets = document(clusters.release, "secrets.json");
+        let bearer = format!("Authorization: Bearer {}", secrets["tokens"][0]["token"].as_str().unwrap());
+        soon("only its machine is needed", || {
+            let (_, all) = ask(WEB, "/api/v1/safe-to-stop", &["--header", &bearer], None);
+            all[0]["reasons"].to_string().contains("VM web has no other place") && all[1]["safe"] == true
+        });
+        assert_eq!(clusters.run("node safe-to-stop n1").status.code(), Some(3));
+        clusters.ok("vm stop web");
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Three machines go from one build to the next under a guest and a load that verify what they read.
 //!
 //! `./test` takes a copy of this program with another build id for the old one. `./test --long upgrade` takes the real
-//! previous release, and `upgrade-0.1.1` that release.
+//! previous release.
 
 mod features;
 
@@ -55,11 +55,11 @@ impl Programs {
         Programs::with_old(&std::fs::read(path).unwrap())
     }
 
-    /// The version and the level of the old program. One of the first level prints no level.
+    /// The version and the level of the old program.
     fn old_release(&self) -> (String, u8) {
         let said = std::process::Command::new(&self.old).arg("--version").output().unwrap().stdout;
         let said = String::from_utf8(said).unwrap();
-        let level = said.split_once("level ").map_or("1", |(_, rest)| rest.trim_end_matches([')', '\n']));
+        let level = said.split_once("level ").unwrap().1.trim_end_matches([')', '\n']);
         (said.split_whitespace().nth(1).unwrap().to_owned(), level.parse().unwrap())
     }
 
@@ -222,10 +222,7 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     let fio = Fio::start(&served);
     install(n1, &programs.new);
     let mixed = format!("MIXED_VERSIONS: the cluster runs cairn {version}");
-    n1.wait_for_health(match level {
-        1 => "MIXED_VERSIONS: a newer cairn is installed, but monitors still run 0.1.0",
-        _ => &mixed,
-    });
+    n1.wait_for_health(&mixed);
     restart_monitor(n1);
     lead(all, |leader| leader != "n1", "old-leads");
     n1.refused(&["upgrade", "finish"], &format!("level {NEWEST} is too new for"));
@@ -236,13 +233,10 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     let fio = Fio::start(&served);
     all[1..].iter().for_each(|host| install(host, &programs.new));
     assert!(n1.ok(&["upgrade"]).contains("you can go back"));
-    assert!(other_builds(n1).is_subset(&roles(&[if level == 1 { "client" } else { "gateway" }])));
+    assert!(other_builds(n1).is_subset(&roles(&["gateway"])));
     let too_high = ["upgrade", "require-clients", "--yes", "--level", &NEWEST.to_string()];
     n1.refused(&too_high, "`cairn upgrade finish` raises it");
-    match level {
-        1 => n1.refused(&too_high[..3], "`cairn upgrade finish` raises it"),
-        _ => assert_eq!(n1.json(&too_high[..3]), json!({"client_level": level, "shut_out": []})),
-    }
+    assert_eq!(n1.json(&too_high[..3]), json!({"client_level": level, "shut_out": []}));
     goes_on(all, guest);
     fio.stop("of the upgrade");
 
@@ -354,9 +348,6 @@ fn a_pool_of_the_previous_release_splits() {
     crate::splits::fill(&cluster, &programs.old);
     cluster.ok(&["down"]);
     cluster.ok(&["up", "--detach"]);
-    if programs.old_release().1 == 1 {
-        cluster.refused(&["pool", "set", "p", "pg_num", "64"], "upgrade finish");
-    }
     soon("the level is raised", || cluster.run(&["upgrade", "finish"]).status.success());
     crate::splits::split(&cluster);
 }

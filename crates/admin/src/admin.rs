@@ -14,7 +14,6 @@ use cairn_mon_api::notices::Secret;
 use cairn_mon_api::rights::{Grant, Path, Right};
 use cairn_mon_api::{Reply, Request};
 use cairn_mon_client::{CallError, MonClient};
-use cairn_types::Level;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, join_all};
 use std::cell::RefCell;
@@ -241,20 +240,6 @@ impl Admin {
 
     pub(crate) async fn change(&self, request: Request) -> Result<Reply, CallError> {
         self.mon().change(request).await
-    }
-
-    /// Fails below level 3, which `what` needs.
-    pub(crate) async fn require_level_3(&self, what: &str) -> anyhow::Result<()> {
-        anyhow::ensure!(
-            self.mon().osd_map().await?.levels.cluster >= Level(3),
-            "{what} needs cluster level 3: run `cairn upgrade finish` first"
-        );
-        Ok(())
-    }
-
-    /// Whether the monitors store ids and apply patches.
-    pub(crate) async fn has_ids(&self) -> Result<bool, CallError> {
-        Ok(self.mon().osd_map().await?.levels.cluster > Level::FIRST)
     }
 
     pub(crate) async fn client(&self) -> Result<&Client, ClientError> {

@@ -141,13 +141,6 @@ impl Audit {
 
     /// Writes the entry.
     pub async fn end(self, result: &str, failure: Option<String>) -> Result<(), CallError> {
-        match self.report(None, result, failure.clone()).await {
-            // Below level 3.
-            Err(CallError::Refused { code: ErrorCode::OPNOTSUPP, .. }) => {
-                let entry = ActivityCommand::Record { who: self.who, command: self.command, failure };
-                self.mon.change(Request::Activity(entry)).await.map(drop)
-            }
-            other => other,
-        }
+        self.report(None, result, failure).await
     }
 }

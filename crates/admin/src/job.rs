@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail};
 use cairn_conf::Layout;
 use cairn_mon_api::{Request, TaskCommand, TaskId, TaskState, Work};
 use cairn_node::plan::{Action, Job, Peek, STALLED_MAX, Seen, Step};
-use cairn_types::{EntityKind, HostName, OsdId};
+use cairn_types::{HostName, OsdId};
 use lease::Lease;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -107,7 +107,7 @@ async fn drive(
     let mut last: Option<(Work, Instant)> = None;
     loop {
         if let Some(versions) = plan.versions() {
-            *versions = session.mon.builds(&[EntityKind::Mon, EntityKind::Mgr]).await?;
+            *versions = session.mon.versions().await?;
         }
         if let Some(checks) = plan.node_checks() {
             *checks = session.mon.node_stop_checks().await?;

@@ -7,7 +7,7 @@ use cairn_mon_api::Query;
 use cairn_mon_api::schedules::Peer;
 use cairn_mon_client::{CallError, MonClient, Monitors, Update};
 use cairn_net::{Config, Endpoint, Identity};
-use cairn_types::{EntityName, Level};
+use cairn_types::EntityName;
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -106,12 +106,6 @@ impl Session {
             updates: mpsc::channel(1).1,
             user: self.user.clone(),
         }
-    }
-
-    /// The user for a task, if the monitors can store one.
-    pub(crate) async fn task_user(&self) -> Result<Option<String>, CallError> {
-        let Some(user) = &self.user else { return Ok(None) };
-        Ok((self.mon.osd_map().await?.levels.cluster >= Level(3)).then(|| user.clone()))
     }
 
     /// A client for the same session with another timeout.

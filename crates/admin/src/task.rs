@@ -23,7 +23,7 @@ pub async fn create(
 ) -> anyhow::Result<TaskId> {
     // It only informs, so its length must not fail the work.
     command.truncate(command.floor_char_boundary(cairn_mon_api::TASK_TEXT_LEN_MAX));
-    let (node, asked_by, user) = (node.clone(), session.name.clone(), session.task_user().await?);
+    let (node, asked_by, user) = (node.clone(), session.name.clone(), session.user.clone());
     let request = Request::Task(TaskCommand::Create { node, work, asked_by, command, user });
     match session.mon.change(request).await? {
         Reply::Task { task } => Ok(task),

@@ -3,18 +3,11 @@
 use super::session::Session;
 use super::table::columns;
 use cairn_mon_api::{NodeMap, Process, TreeNode, Versions};
-use cairn_types::{
-    Build, EntityKind, EntityName, Health, HealthCheck, HealthCode, HostName, Level, Severity,
-};
-use cairn_wire::ErrorCode;
+use cairn_types::{Build, EntityKind, EntityName, HostName, Level};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::LazyLock;
-use std::time::Duration;
-
-/// Time for which the health that the monitors have sent waits for each further answer.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The builds of a cluster's processes, and where they run.
 pub struct Listing {
@@ -27,7 +20,7 @@ pub struct Listing {
 
 /// Reads the builds of all processes, without this one, and without the second session that each mgr has as a client.
 pub async fn read(session: &Session) -> anyhow::Result<Listing> {
-    let mut versions = session.mon.builds(&[EntityKind::Mon, EntityKind::Mgr, EntityKind::Osd]).await?;
+    let mut versions = session.mon.versions().await?;
     let own =
         Process { name: session.name.clone(), host: cairn_net::host_name(), build: cairn_net::own_build() };
     let is_mgr = |process: &Process| !process.is_member() && process.build.role == EntityKind::Mgr.as_str();
@@ -49,37 +42,6 @@ fn agent_versions(nodes: &NodeMap) -> BTreeMap<HostName, String> {
         .filter(|(_, node)| !node.is_local())
         .map(|(name, node)| (name.clone(), node.version.clone()))
         .collect()
-}
-
-/// Adds `MIXED_VERSIONS` for monitors of the first level, which do not have this check.
-pub async fn complete_health(session: &Session, health: &mut Health) {
-    let mon = session.impatient(HEALTH_TIMEOUT);
-    if mon.versions().await.is_err_and(|error| error.code() == ErrorCode::OPNOTSUPP)
-        && let Ok(nodes) = mon.nodes().await
-    {
-        warn_of_newer_agents(&agent_versions(&nodes), health);
-    }
-}
-
-fn warn_of_newer_agents(machines: &BTreeMap<HostName, String>, health: &mut Health) {
-    let (code, old) = (HealthCode::MixedVersions, Build::untold().version);
-    let newer = machines.iter().filter(|(_, version)| **version != old);
-    let detail: Vec<String> =
-        newer.map(|(name, version)| format!("{version}: the agent of {name}")).collect();
-    // An old monitor passes a new leader's check on under another code.
-    let is_reported =
-        health.checks.iter().any(|(other, check)| *other == code || check.summary.contains(code.as_str()));
-    if detail.is_empty() || is_reported {
-        return;
-    }
-    let check = HealthCheck {
-        severity: Severity::Warning,
-        summary: format!("a newer cairn is installed, but monitors still run {old}"),
-        count: detail.len() as u64,
-        detail,
-        next_step: "install the same cairn on all machines, and run `cairn upgrade`".to_owned(),
-    };
-    health.add(code, check);
 }
 
 fn role(process: &Process) -> &str {
@@ -149,7 +111,7 @@ impl Listing {
             "processes": versions.processes.iter().map(process).collect::<Vec<_>>(),
             "unknown": versions.silent,
             "replaced": versions.replaced,
-            "lists_all_clients": !versions.hides_clients(),
+            "lists_all_clients": true,
         })
     }
 
@@ -175,9 +137,6 @@ impl Listing {
             levels.cluster, levels.clients
         );
         let _ = writeln!(text, "This program is {own}, with level {}.", Level::NEWEST);
-        if versions.hides_clients() {
-            text += "VMs and other clients of old monitors are not listed.\n";
-        }
         for node in &versions.replaced {
             let _ = writeln!(text, "The program on {node} was replaced: run `systemctl reload cairn` there.");
         }
@@ -191,17 +150,17 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_types::{HealthStatus, Weight};
+    use cairn_types::Weight;
 
-    const OLD: &str = "0.1.0";
+    const OLD: &str = "0.3.0";
 
-    /// A cluster of level 1 whose machines n1, n2 and so on have these agents. Each process is old, and tells the host
+    /// A cluster of the last release whose machines n1, n2 and so on have these agents. Each process is old, and tells the host
     /// name `debian`.
     fn listing(agents: &[&str], processes: &[(&str, &str)]) -> Listing {
         let process = |(name, role): &(&str, &str)| Process {
             name: name.parse().unwrap(),
             host: "debian".parse().ok(),
-            build: Build::untold().as_role(*role),
+            build: Build { version: OLD.to_owned(), level: Level::RELEASED, role: (*role).to_owned() },
         };
         let item = |(id, depth, name, kind): (_, _, &str, &str)| TreeNode {
             id,
@@ -255,15 +214,5 @@ mod tests {
         assert!(with_old_vm.next_step().unwrap().starts_with("migrate"));
         with_old_vm.versions.processes.clear();
         assert_eq!(with_old_vm.next_step(), None);
-    }
-
-    #[test]
-    fn new_agents_of_old_monitors_are_a_warning() {
-        let mut health = Health::default();
-        warn_of_newer_agents(&listing(&[OLD; 2], &[]).machines, &mut health);
-        assert_eq!(health, Health::default());
-        warn_of_newer_agents(&listing(&[OLD, "0.2.0"], &[]).machines, &mut health);
-        assert_eq!(health.status, HealthStatus::Warning);
-        assert_eq!(health.checks[&HealthCode::MixedVersions].detail, ["0.2.0: the agent of n2"]);
     }
 }

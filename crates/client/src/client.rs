@@ -10,7 +10,7 @@ use cairn_mon_api::timing::{SESSION_BEACON_MS, SESSION_SILENT_MS};
 use cairn_mon_api::{ClusterCommand, DaemonNews, Need, PoolCommand, Query, Reading, Reply, Request};
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
-use cairn_types::{Epoch, Fenced, Level, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId};
+use cairn_types::{Epoch, Fenced, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, Revert, ScrubStatus, Unfound};
 use cairn_wire::{ErrorCode, Payload};
 use std::net::IpAddr;
@@ -58,9 +58,7 @@ async fn send_beacons(client: Weak<Shared>) {
     loop {
         tokio::time::sleep(Duration::from_millis(SESSION_BEACON_MS)).await;
         let Some(shared) = client.upgrade() else { return };
-        if shared.handle.map().is_some_and(|map| map.levels.cluster > Level::FIRST) {
-            shared.mon.tell(DaemonNews::SessionBeacon(SessionId(shared.session)));
-        }
+        shared.mon.tell(DaemonNews::SessionBeacon(SessionId(shared.session)));
     }
 }
 
@@ -100,7 +98,9 @@ impl Client {
             }
         });
         let client = Client { shared: Arc::new(Shared::new(handle, mon, session)) };
-        client.refresh().await?;
+        if let Some(why) = client.refresh().await?.levels.retired() {
+            return Err(ClientError::OldCluster(why));
+        }
         tokio::spawn(send_beacons(Arc::downgrade(&client.shared)));
         Ok(client)
     }
@@ -285,23 +285,6 @@ impl Pool {
         &self.client.shared.handle
     }
 
-    /// Sends a request about snapshots. Monitors of the first level know pools only by name, so they get the name that
-    /// the pool has at this moment.
-    async fn change_snaps(
-        &self,
-        by_id: PoolCommand,
-        by_name: impl FnOnce(String) -> PoolCommand,
-    ) -> Result<Reply, OpError> {
-        let mon = self.client.mon();
-        match mon.change(Request::Pool(by_id)).await {
-            Err(error) if error.code() == ErrorCode::OPNOTSUPP => {}
-            answer => return Ok(answer?),
-        }
-        let map = mon.osd_map().await?;
-        let name = map.pools.get(&self.id).ok_or(OpError::NoPool { pool: self.id })?.name.clone();
-        Ok(mon.change(Request::Pool(by_name(name))).await?)
-    }
-
     /// The namespace that owns this handle's snapshot ids, if the monitors record that.
     fn snap_owner(&self) -> Option<String> {
         let is_recorded = self.client.map()?.levels.cluster >= PoolCommand::SNAP_OWNERS_LEVEL;
@@ -391,7 +374,7 @@ impl ObjectIo for Pool {
             Some(namespace) => PoolCommand::NextSnapOf((self.id, namespace)),
             None => PoolCommand::NextSnapIn(self.id),
         };
-        match self.change_snaps(command, |name| PoolCommand::NextSnap { name }).await? {
+        match self.client.mon().change(Request::Pool(command)).await? {
             Reply::Snap { snap } => Ok(snap),
             _ => Err(OpError::BadAnswer { object: String::new() }),
         }
@@ -402,13 +385,13 @@ impl ObjectIo for Pool {
             Some(namespace) => PoolCommand::RemoveSnapOf((self.id, namespace, snap)),
             None => PoolCommand::RemoveSnapIn((self.id, snap)),
         };
-        match self.change_snaps(command, |name| PoolCommand::RemoveSnap { name, snap }).await {
+        match self.client.mon().change(Request::Pool(command)).await {
             // A tenant has written another's id into its header. That must not keep its image from being removed.
-            Err(OpError::Monitors(error)) if error.code() == ErrorCode::PERM => {
+            Err(error) if error.code() == ErrorCode::PERM => {
                 tracing::warn!("{error}");
                 Ok(())
             }
-            outcome => outcome.map(drop),
+            outcome => Ok(outcome.map(drop)?),
         }
     }
 

@@ -10,6 +10,9 @@ pub enum ClientError {
     /// The configuration lists no monitor.
     #[error("no monitor addresses; set 'monitors' in the configuration")]
     NoMonitors,
+    /// The cluster runs at a level that this program does not work with.
+    #[error("{0}")]
+    OldCluster(String),
     /// The local socket could not be created.
     #[error(transparent)]
     Bind(#[from] BindError),

@@ -194,18 +194,6 @@ pub fn stop_risks(state: &State, machines: Option<&Machines>) -> BTreeMap<HostNa
     risks
 }
 
-/// The part of [`stop_risks`] that a client can work out from the leader's failover plan for `node`, if it has one yet.
-pub fn stop_risks_by_plan(
-    state: &State,
-    node: &HostName,
-    plan: Option<&[(VmName, Result<HostName, NoPlace>)]>,
-) -> Vec<String> {
-    let Some(plan) = plan else { return vec![UNCHECKED.into()] };
-    let stranded = plan.iter().filter_map(|(vm, place)| Some(no_other_place(vm, place.as_ref().err()?)));
-    let staying = placed(state).filter(|(_, vm, on)| *on == node && vm.spec.restart == Restart::Never);
-    stranded.chain(staying.map(|(vm, ..)| not_restarted(vm, node))).collect()
-}
-
 fn no_other_place(vm: &VmName, why: &NoPlace) -> String {
     format!("VM {vm} has no other place: it {why}")
 }

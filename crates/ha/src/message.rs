@@ -66,7 +66,7 @@ pub struct Answer {
     pub version: u64,
     /// What to do with each incarnation. Processes of others must end.
     pub orders: BTreeMap<Incarnation, Assignment>,
-    /// The cluster's level. Renewals have nothing above it.
+    /// Agents of 0.3.0 put nothing above this level into their renewals.
     #[serde(default, with = "Since::<2>")]
     pub level: Level,
     /// The machine is being shut down, and no guest waits for its monitor and its OSDs.

@@ -1,7 +1,7 @@
 //! What a machine reports about itself and its guests, beyond memory and processes.
 
-use cairn_types::{Level, UnitSince};
-use serde::{Deserialize, Serialize, Serializer};
+use cairn_types::UnitSince;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -71,7 +71,6 @@ impl Host {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Status {
     /// Why its processors do not run.
-    #[serde(serialize_with = "serialize_halt")]
     pub halt: Option<Halt>,
     /// What is wrong with its network.
     pub network: Option<Note>,
@@ -79,15 +78,6 @@ pub struct Status {
     pub is_emulated: bool,
     /// Why its process failed.
     pub error: Option<Note>,
-}
-
-/// An older program gets the nearest reason that it can read.
-fn serialize_halt<S: Serializer>(halt: &Option<Halt>, serializer: S) -> Result<S::Ok, S::Error> {
-    if *halt == Some(Halt::WaitsForStorage) && !serializer.is_human_readable() && !Level(3).is_in_scope() {
-        Level(3).need()?;
-        return Some(Halt::DiskError).serialize(serializer);
-    }
-    halt.serialize(serializer)
 }
 
 /// Why a guest that was started does not run.

@@ -353,14 +353,6 @@ impl Hardware {
         Level::NEWEST.measure(|| bincode::serde::encode_to_vec(self, bincode::config::standard())).1
     }
 
-    /// What a program of level 1 reads of it; `None` if that cannot read it.
-    pub fn at_first_level(&self) -> Option<Hardware> {
-        Level::FIRST.scope(|| {
-            let bytes = bincode::serde::encode_to_vec(self, bincode::config::standard()).ok()?;
-            Some(bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).ok()?.0)
-        })
-    }
-
     /// A copy in which no disk is on its way to another pool.
     pub fn settled(&self) -> Hardware {
         let mut settled = self.clone();

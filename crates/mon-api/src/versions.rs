@@ -1,6 +1,6 @@
 //! The builds that the processes of a cluster run.
 
-use cairn_types::{Build, EntityKind, EntityName, HostName, Level, Levels};
+use cairn_types::{Build, EntityKind, EntityName, HostName, Levels};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -54,18 +54,10 @@ impl fmt::Display for Process {
 pub struct Versions {
     /// The levels that the cluster requires.
     pub levels: Levels,
-    /// The processes that are connected to a monitor. Monitors of the first level do not tell theirs.
+    /// The processes that are connected to a monitor.
     pub processes: BTreeSet<Process>,
     /// Monitors, mgrs, OSDs that are up, and machines (`client.NODE`), of whose build nothing is known.
     pub silent: BTreeSet<EntityName>,
     /// Machines on which another program was installed since their agents started.
     pub replaced: BTreeSet<HostName>,
-}
-
-impl Versions {
-    /// Whether a monitor of the first level runs, whose clients are not listed.
-    pub fn hides_clients(&self) -> bool {
-        let mut mons = self.processes.iter().filter(|process| process.name.kind() == EntityKind::Mon);
-        mons.any(|mon| mon.build.level == Level::FIRST)
-    }
 }

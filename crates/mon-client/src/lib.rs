@@ -11,7 +11,6 @@
 //! | builds of all processes, also with older monitors | `builds` |
 //! | consoles of VMs | [`console`] |
 
-mod builds;
 mod client;
 pub mod console;
 pub mod core;

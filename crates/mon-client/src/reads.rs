@@ -13,7 +13,6 @@ use cairn_mon_api::{
     TreeNode, Versions, WholeVm,
 };
 use cairn_types::{Digest, Health, HostName, MgrMap, MonMap, OsdId, OsdMap};
-use cairn_wire::ErrorCode;
 use std::collections::BTreeMap;
 
 /// Sends a query whose answer is this variant of [`Reading`].
@@ -52,7 +51,7 @@ impl MonClient {
         read!(self, Query::Health, Reading::Health)
     }
 
-    /// Reads the builds of all processes. Monitors of the first level refuse it with `OPNOTSUPP`.
+    /// Reads the builds of all processes.
     pub async fn versions(&self) -> Result<Versions, CallError> {
         read!(self, Query::Versions, Reading::Versions)
     }
@@ -130,14 +129,9 @@ impl MonClient {
         read!(self, Query::Vm(name.clone()), Reading::Vm).map(|vm| *vm)
     }
 
-    /// Reads the size and kind of each VM. Monitors of the first level tell none.
+    /// Reads the size and kind of each VM.
     pub async fn vm_outlines(&self) -> Result<Vec<cairn_mon_api::VmOutline>, CallError> {
-        match self.read(Query::VmOutlines).await {
-            Ok(Reading::VmOutlines(outlines)) => Ok(outlines),
-            Ok(other) => Err(CallError::unexpected(&other)),
-            Err(error) if error.code() == ErrorCode::OPNOTSUPP => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
+        read!(self, Query::VmOutlines, Reading::VmOutlines)
     }
 
     /// Reads the firewall rules of all tags.
@@ -145,29 +139,9 @@ impl MonClient {
         read!(self, Query::TagRules, Reading::TagRules)
     }
 
-    /// Reads all images that VMs name. A hypervisor gets those in its own pools, and none from monitors of the first
-    /// level.
+    /// Reads all images that VMs name. A hypervisor gets those in its own pools.
     pub async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError> {
-        match self.read(Query::VmImages).await {
-            Ok(Reading::VmImages(images)) => return Ok(images),
-            Ok(other) => return Err(CallError::unexpected(&other)),
-            Err(error) if error.code() == ErrorCode::OPNOTSUPP => {}
-            Err(error) => return Err(error),
-        }
-        let state = match self.vms().await {
-            Err(CallError::Refused { code: ErrorCode::PERM, .. }) => return Ok(Vec::new()),
-            state => state?,
-        };
-        let (names, mut images): (Vec<VmName>, _) = (state.vms.keys().cloned().collect(), Vec::new());
-        for name in names {
-            match self.vm(&name).await {
-                Ok(vm) => images.extend(vm.hardware.images().map(|image| (name.clone(), image.clone()))),
-                // It was removed meanwhile.
-                Err(error) if error.code() == ErrorCode::NOENT => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(images)
+        read!(self, Query::VmImages, Reading::VmImages)
     }
 
     /// Reads all users, groups and tokens, without secrets.

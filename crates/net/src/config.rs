@@ -49,7 +49,7 @@ pub struct Config {
     pub incarnation: u64,
     /// Host name that peers receive.
     pub host: Option<HostName>,
-    /// Build that peers receive. Without one, they take this process for one of the first level.
+    /// Build that peers receive. Without one, they take this process for release 0.1.1, and refuse it.
     pub build: Option<Build>,
     /// Limits and timeouts.
     pub tuning: Tuning,

@@ -96,6 +96,17 @@ pub enum ConnectError {
         /// Reason sent by the peer.
         refusal: Refusal,
     },
+    /// The peer runs a release that this one does not work with.
+    #[error(
+        "{addr} runs cairn {version}, which is too old for this one; if it is of a running cluster, {}",
+        cairn_types::Levels::WAY_FROM_RETIRED
+    )]
+    Retired {
+        /// Address of the peer.
+        addr: SocketAddr,
+        /// Its version.
+        version: String,
+    },
     /// The TLS or QUIC handshake failed: the listener is not cairn, or uses the other carrier.
     #[error("{addr} is not a cairn process: {source}")]
     Stranger {
@@ -120,7 +131,9 @@ impl ConnectError {
     /// useless until an operator changes something.
     pub fn is_refusal(&self) -> bool {
         match self {
-            ConnectError::Untrusted { .. } | ConnectError::NotTrusted { .. } => true,
+            ConnectError::Untrusted { .. }
+            | ConnectError::NotTrusted { .. }
+            | ConnectError::Retired { .. } => true,
             ConnectError::Denied { refusal, .. } => {
                 !matches!(refusal.code, RefusalCode::BUSY | RefusalCode::CLOSING)
             }

@@ -16,8 +16,6 @@ use cairn_types::{Level, ObjectId, ObjectKey, OsdId, SnapId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Level that added deltas.
-pub(crate) const LEVEL: Level = Level(2);
 /// Time for which a received clone counts as intact without being read, milliseconds.
 const FRESH_MS: u64 = 600_000;
 /// Limit of received clones that are remembered.
@@ -111,7 +109,7 @@ impl Deltas {
 }
 
 impl Pg {
-    /// Sets the cluster's level. Until then the group sends only what the first level has.
+    /// Sets the cluster's level. Until then the group sends only what every peer has.
     pub fn set_level(&mut self, level: Level) {
         self.level = level;
     }
@@ -123,9 +121,7 @@ impl Pg {
 
     /// Returns whether the next piece of an object may be a delta.
     pub(crate) fn wants_delta(&self, object: &ObjectKey) -> bool {
-        self.level >= LEVEL
-            && !self.recovery.deltas.refused.contains(object)
-            && !self.recovery.lost.contains_key(object)
+        !self.recovery.deltas.refused.contains(object) && !self.recovery.lost.contains_key(object)
     }
 
     /// Handles a piece that was pulled or pushed.

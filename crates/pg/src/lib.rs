@@ -298,7 +298,7 @@ impl Pg {
             whoami,
             recovery: Recovery::new(config.recovery_limit),
             config,
-            level: Level::FIRST,
+            level: Level::OLDEST_RUNNING,
             given_up: Epoch(0),
             now,
             wall: Timestamp::default(),

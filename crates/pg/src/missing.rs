@@ -3,7 +3,7 @@
 use crate::log::LogEntry;
 use crate::missed::Missed;
 use crate::version::Version;
-use cairn_types::{Level, ObjectKey, Since};
+use cairn_types::{ObjectKey, Since};
 use cairn_wire::RequestId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,8 +50,8 @@ impl MissingItem {
     }
 
     /// Leaves the rolled-back changes to an operator.
-    pub(crate) fn abandon(&mut self, level: Level) {
-        if self.may_be_redone() && level >= Level(3) {
+    pub(crate) fn abandon(&mut self) {
+        if self.may_be_redone() {
             self.abandoned_requests = self.undone.iter().map(|entry| entry.request).collect();
         }
         self.undone.iter_mut().for_each(|entry| entry.request = None);
@@ -131,9 +131,9 @@ impl MissingSet {
     }
 
     /// Abandons the rolled-back changes of an object.
-    pub(crate) fn abandon_undone(&mut self, object: &ObjectKey, level: Level) {
+    pub(crate) fn abandon_undone(&mut self, object: &ObjectKey) {
         if let Some(item) = self.items.get_mut(object) {
-            item.abandon(level);
+            item.abandon();
         }
     }
 

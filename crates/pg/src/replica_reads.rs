@@ -10,12 +10,10 @@ use crate::message::Body;
 use crate::version::Version;
 use crate::{Pg, State};
 use cairn_core::Steady;
-use cairn_types::{Epoch, Level, OsdId};
+use cairn_types::{Epoch, OsdId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Level that added reads from replicas.
-const LEVEL: Level = Level(2);
 /// Part (1/n) of a lease's duration for which a read may wait.
 const WAIT_PART: u64 = 4;
 
@@ -94,7 +92,7 @@ impl Pg {
     fn takes_replica_read(&self, op: &ClientOp) -> bool {
         let count = self.replica_reads.waiting.len() + self.replica_reads.executing.len();
         let is_current = (self.interval()..=self.epoch()).contains(&op.epoch);
-        self.level >= LEVEL && is_current && self.is_complete_replica() && count < self.config.max_ops
+        is_current && self.is_complete_replica() && count < self.config.max_ops
     }
 
     /// Begins the execution of a read if it needs no message and no waiting. Returns whether it did.

@@ -138,7 +138,7 @@ impl Pg {
                 request: is_last.then_some(request),
                 result: if is_last { result.clone() } else { Bytes::new() },
                 answered_below,
-                dirty: change.dirty.filter(|_| self.level >= crate::delta::LEVEL),
+                dirty: change.dirty,
                 note: if self.level >= REVERT_LEVEL { change.note } else { EntryNote::None },
             });
         }

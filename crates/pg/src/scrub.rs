@@ -27,7 +27,7 @@ use crate::revert::FIRST_ROUND;
 use crate::version::{Position, Version};
 use crate::{Draft, Pg, State, StoreChange};
 use cairn_core::Steady;
-use cairn_types::{Level, ObjectKey, OsdId, Timestamp};
+use cairn_types::{ObjectKey, OsdId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -35,8 +35,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const PAGE_LEN: usize = 128;
 /// Most lost ranges that a recovery leaves out: more than every second block of the largest object.
 pub const LOST_MAX: usize = 2_048;
-/// What OSDs below level 3 accept. An object with more stays damaged.
-const OLD_LOST_MAX: usize = 128;
 /// Most objects that wait to be compared because a read found damage. A later read names the others again.
 const SUSPECTS_MAX: usize = 64;
 /// Time that read errors of devices get to pass, and the shortest pause between two attempts, milliseconds.
@@ -340,7 +338,7 @@ impl Pg {
     /// Notes in the history that an object cannot be repaired. Returns whether that is new.
     fn note_inconsistent(&mut self) -> bool {
         let history = &mut self.info.history;
-        if history.is_inconsistent() || self.level < Level(2) || self.config.canary(Bug::ForgetLostData) {
+        if history.is_inconsistent() || self.config.canary(Bug::ForgetLostData) {
             return false;
         }
         history.inconsistent_until = Timestamp(history.last_scrub.0.saturating_add(1));
@@ -509,7 +507,6 @@ impl Pg {
         let logged = self.log.object_version(&object);
         // Copies that are older than the log cannot miss anything newer.
         let verdict = judge(&comparison.found, logged)
-            .filter(|verdict| verdict.lost.len() <= OLD_LOST_MAX || self.level >= Level(3))
             .filter(|verdict| logged == Some(verdict.need) || verdict.need <= self.log.tail());
         let Some(Verdict { need, mut wrong, mut lost }) = verdict else {
             return self.end_comparison(BTreeSet::new(), true);

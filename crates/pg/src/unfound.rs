@@ -166,7 +166,7 @@ impl Pg {
             let entries = match self.with_abandoned_changes(&object) {
                 // The operator's request gets an entry that changes nothing: the others keep their clients'.
                 Some(item) => {
-                    let dirty = Some(DirtyRange::default()).filter(|_| self.level >= crate::delta::LEVEL);
+                    let dirty = Some(DirtyRange::default());
                     let own = is_last.then_some(LogEntry {
                         kind: EntryKind::Modify,
                         len_change: 0,

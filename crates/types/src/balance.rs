@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// What the balancer and the autoscaler did in their last round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum BalancerState {
-    /// There was no round yet, or the cluster has level 1.
+    /// There was no round yet.
     #[default]
     Unknown,
     /// The balancer is switched off.

@@ -223,8 +223,8 @@ impl UnknownCode {
 }
 
 impl HealthCode {
-    /// The level that a program needs to read this code. From level 2 on, programs read any code.
-    pub fn level(self) -> Level {
+    /// The level of a value with this code. Release 0.3.0 rejects a later code in a value of level 1.
+    fn level(self) -> Level {
         if self <= HealthCode::ScheduleFailed { Level::FIRST } else { Level(2) }
     }
 }
@@ -258,55 +258,21 @@ impl FromStr for HealthCode {
     }
 }
 
-/// The code under which a program of the first level is told of checks whose codes it cannot read.
-const STAND_IN: HealthCode = HealthCode::OsdMapFlags;
-
 impl Serialize for HealthCode {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
             self.level().need()?;
         }
-        let is_readable = serializer.is_human_readable() || self.level().is_in_scope();
-        serializer.serialize_str(&if is_readable { *self } else { STAND_IN }.to_string())
+        serializer.serialize_str(&self.to_string())
     }
 }
 
 impl<'de> Deserialize<'de> for HealthCode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let is_text = deserializer.is_human_readable();
         let name = String::deserialize(deserializer)?;
         let code = name.parse().ok().or_else(|| UnknownCode::new(&name).map(HealthCode::Unknown));
-        let code = code.filter(|code| is_text || code.level().is_in_scope());
         code.ok_or_else(|| de::Error::custom("not a valid HealthCode"))
     }
-}
-
-/// Encodes checks. For a program of the first level, those with newer codes become part of [`STAND_IN`].
-fn serialize_checks<S: Serializer>(
-    checks: &BTreeMap<HealthCode, HealthCheck>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    let is_readable = |code: &HealthCode| code.level().is_in_scope();
-    if serializer.is_human_readable() || checks.keys().all(is_readable) {
-        return checks.serialize(serializer);
-    }
-    let (mut readable, newer): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        checks.clone().into_iter().partition(|(code, _)| is_readable(code));
-    for (code, mut check) in newer {
-        code.level().need()?;
-        check.summary = format!("{code}: {}", check.summary);
-        if let Some(other) = readable.remove(&STAND_IN) {
-            check = HealthCheck {
-                severity: other.severity.max(check.severity),
-                summary: format!("{}; {}", other.summary, check.summary),
-                count: other.count.saturating_add(check.count),
-                detail: [other.detail, check.detail].concat(),
-                next_step: format!("{}; {}", other.next_step, check.next_step),
-            };
-        }
-        readable.insert(STAND_IN, check);
-    }
-    readable.serialize(serializer)
 }
 
 /// A failed check.
@@ -330,7 +296,6 @@ pub struct Health {
     /// Severity of the worst check.
     pub status: HealthStatus,
     /// Failed checks by code.
-    #[serde(serialize_with = "serialize_checks")]
     pub checks: BTreeMap<HealthCode, HealthCheck>,
 }
 

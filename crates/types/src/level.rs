@@ -50,8 +50,15 @@ impl Level {
     pub const FIRST: Level = Level(1);
     /// The level of the last release. Its layouts, and those of all before it, never change.
     pub const RELEASED: Level = Level(3);
+    /// The oldest level at which a cluster runs. What is stored at an older one is still read.
+    pub const OLDEST_RUNNING: Level = Level(3);
     /// The newest level that this program has.
     pub const NEWEST: Level = Level(4);
+
+    /// Whether a cluster of this level must be migrated before it runs, and a peer of this level is refused.
+    pub fn is_retired(self) -> bool {
+        self < Level::OLDEST_RUNNING
+    }
 
     /// All levels that this program has, oldest first.
     pub fn all() -> impl Iterator<Item = Level> {

@@ -196,7 +196,6 @@ impl Drives {
             close(&opened).await;
             return Err(failure_of(&opened)(error));
         }
-        // At level 1, the monitors do not know of a CD that waits to be ejected.
         opened.announce().await;
         Ok(opened)
     }

@@ -2,7 +2,7 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::{self, DEFAULT_DIR};
+use crate::local::DEFAULT_DIR;
 use anyhow::bail;
 use cairn_conf::{NodeConf, read_ca};
 use cairn_node::authority::{left_behind, publish_ca};
@@ -28,7 +28,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let Some(node) = NodeConf::load(&layout)?.filter(|_| layout.ca_key().exists()) else {
         bail!(
             "run this in a cluster of several machines, on one that has the key: `cairn auth signers` lists them"

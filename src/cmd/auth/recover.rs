@@ -2,7 +2,7 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::{self, DEFAULT_DIR};
+use crate::local::DEFAULT_DIR;
 use anyhow::{Context as _, bail};
 use cairn_conf::{NodeConf, read_ca};
 use cairn_net::JoinToken;
@@ -33,7 +33,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     if let Some(path) = &args.key {
         let restored = restore_key(&layout, &cairn_files::text::read(path)?);
         restored.with_context(|| format!("cannot use {} as this cluster's ca.key", path.display()))?;

@@ -67,7 +67,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let conf = DaemonConf::load(&args.dir.join("daemon.toml"))?;
     crate::version::act_as(conf.name.kind().as_str());
     if let Some(cluster) = std::path::absolute(&args.dir)?.parent() {
-        crate::local::legacy::refuse(&cairn_conf::Layout::new(cluster))?;
+        cairn_migrate::detect::refuse(&cairn_conf::Layout::new(cluster))?;
     }
     let identity = conf.load_identity()?;
     conf.identity.clone().follow(&identity);

@@ -4,7 +4,7 @@ use crate::cmd::osd::parse_osd;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_line};
 use crate::local::rebuild::{Confirm, rebuild};
-use crate::local::{self, DEFAULT_DIR, dir_option};
+use crate::local::{DEFAULT_DIR, dir_option};
 use anyhow::bail;
 use cairn_conf::NodeConf;
 use cairn_types::OsdId;
@@ -34,7 +34,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let confirm: Confirm<'_> = &|text| ask(context, text);
     let (name, addr, epoch) =
         block_on(rebuild(&layout, &args.without, &args.maps, (!args.yes).then_some(confirm)))?;

@@ -2,7 +2,7 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::{self, DEFAULT_DIR};
+use crate::local::DEFAULT_DIR;
 use anyhow::Context as _;
 use cairn_admin::host::{self, LINES_MAX};
 use cairn_types::HostName;
@@ -42,7 +42,7 @@ pub struct ShellArgs {
 }
 
 pub fn shell(context: &Context, args: &ShellArgs) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let switch = host::shell_switch(&layout);
     let changed = match (args.state.as_deref(), switch.try_exists()?) {
         (Some("on"), false) => cairn_conf::replace_file(&switch, b"", 0o600),

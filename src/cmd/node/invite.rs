@@ -2,7 +2,7 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, text};
-use crate::local::{self, DEFAULT_DIR};
+use crate::local::DEFAULT_DIR;
 use anyhow::bail;
 use cairn_conf::NodeConf;
 use cairn_node::authority::invitation;
@@ -25,7 +25,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let Some(node) = NodeConf::load(&layout)? else {
         bail!(
             "{} is a cluster of `cairn up`, which runs on one machine: `cairn node init` creates one for several",

@@ -7,7 +7,7 @@ use anyhow::bail;
 use cairn_admin::Call;
 use cairn_admin::actions::{bridge, network};
 use cairn_admin::document::interfaces::{self, Interface};
-use cairn_types::{HostName, Level};
+use cairn_types::HostName;
 
 /// Subcommands of `cairn node bridge`.
 #[derive(clap::Subcommand)]
@@ -55,9 +55,6 @@ pub struct Args {
 pub fn list(context: &Context, args: &Args) -> anyhow::Result<()> {
     let mut nodes = block_on(async {
         let session = context.session().await?;
-        if session.mon.osd_map().await?.levels.cluster == Level::FIRST {
-            bail!("machines report their interfaces from cluster level 2: run `cairn upgrade finish` first");
-        }
         Ok(session.mon.node_reports().await?)
     })?;
     if let Some(name) = &args.node {

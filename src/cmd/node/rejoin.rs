@@ -4,7 +4,7 @@ use super::run::serve;
 use super::{describe_node, guess, start};
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::{self, NODE_DIR, is_service};
+use crate::local::{NODE_DIR, is_service};
 use anyhow::{Context as _, bail};
 use cairn_conf::{ClientConf, NodeConf};
 use cairn_node::stop_all;
@@ -50,7 +50,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&args.dir)?;
+    let layout = cairn_migrate::detect::open(&args.dir)?;
     let Some(node) = NodeConf::load(&layout)? else {
         bail!("{} is a cluster on this machine alone, and keeps to 127.0.0.1", layout.dir().display())
     };

@@ -32,11 +32,14 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&context.dir(&args.dir)?)?;
+    let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let line = format!("Keeping the daemons of {} running. Ctrl-C stops them.", layout.dir().display());
     let document = json!({"dir": layout.dir(), "pid": std::process::id()});
     args.follow.map(cairn_node::follow).transpose()?;
-    block_on(serve(&layout, || print_line(context.format, &line, &document)))
+    block_on(async {
+        cairn_migrate::running::leave_to_old_agent(&layout).await?;
+        serve(&layout, || print_line(context.format, &line, &document)).await
+    })
 }
 
 /// Runs the node agent until this process is asked to end. Calls `begun` when it has taken its place.

@@ -4,7 +4,7 @@ use crate::cmd::session::{Session, block_on};
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::bail;
 use cairn_admin::forecast::overwrites_without;
-use cairn_api::document::stop::{StopAnswer, node_checks};
+use cairn_api::document::stop::StopAnswer;
 use cairn_mon_api::StopCheck;
 use cairn_types::OsdId;
 use serde_json::json;
@@ -27,7 +27,7 @@ pub struct Args {
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> {
     let (mut checks, warnings) = block_on(async {
         let session = context.session().await?;
-        Ok((node_checks(&session.mon).await?, warnings(&session, node, &[]).await?))
+        Ok((session.mon.node_stop_checks().await?, warnings(&session, node, &[]).await?))
     })?;
     let Some(check) = checks.remove(node) else {
         bail!("there is no machine '{node}': `cairn node ls` lists them")

@@ -18,6 +18,7 @@ use bring_up::Daemons;
 use cairn_conf::{ClientConf, Layout, PidFile, running};
 use cairn_node::authority::renew_here;
 use cairn_node::{all_running, node_pid_file, up_pid_file};
+use cairn_types::Level;
 use cairn_types::{EntityKind, ShellWord};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ pub struct Args {
     #[arg(long)]
     no_encryption: bool,
     /// Level of a new cluster, for tests of what an upgrade leaves until it is finished
-    #[arg(long, hide = true, value_parser = clap::value_parser!(u8).range(1..=i64::from(cairn_types::Level::NEWEST.0)))]
+    #[arg(long, hide = true, value_parser = clap::value_parser!(u8).range(i64::from(Level::OLDEST_RUNNING.0)..=i64::from(Level::NEWEST.0)))]
     level: Option<u8>,
     /// Run the daemons in the background
     #[arg(long)]
@@ -62,7 +63,7 @@ pub struct Args {
 /// Starts the cluster, after creating it if it does not exist.
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
     let layout = Layout::new(&args.dir);
-    local::legacy::refuse(&layout)?;
+    cairn_migrate::detect::refuse(&layout)?;
     match layout.exists() {
         true => create::check_same(&layout, args)?,
         false => create::create(&layout, args)?,

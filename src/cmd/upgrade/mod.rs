@@ -47,7 +47,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     match &args.command {
         None => match &args.from_dir {
             Some(dir) => {
-                let (line, document) = crate::local::convert::run(dir, args.yes)?;
+                let (line, document) = cairn_migrate::convert::run(dir, args.yes)?;
                 super::print_line(context.format, &line, &document)
             }
             None => rolling::run(context, args),

@@ -89,6 +89,11 @@ impl Released {
 
     /// Starts these machines or clusters, and waits until all their PGs are clean.
     pub fn start(&mut self, dirs: &[&str]) {
+        self.switch_on(dirs);
+        self.wait_until_clean(dirs);
+    }
+
+    pub fn switch_on(&mut self, dirs: &[&str]) {
         for &dir in dirs {
             let how = if dir == FAR { "up --timeout 1h" } else { "node run" };
             let log = std::fs::File::create(self.path(&format!("{dir}/log/node.log"))).unwrap();
@@ -96,6 +101,9 @@ impl Released {
             self.started
                 .push(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap());
         }
+    }
+
+    pub fn wait_until_clean(&self, dirs: &[&str]) {
         for dir in dirs {
             let is_whole = |status: Value| {
                 is_clean(&status)

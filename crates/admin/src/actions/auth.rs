@@ -11,7 +11,7 @@ use cairn_mon_api::ceph::{CephCommand, Key};
 use cairn_mon_api::{AuthCommand, Hypervisor, PoolGrant};
 use cairn_net::Identity;
 use cairn_node::authority::credentials;
-use cairn_types::{AuthKey, EntityKind, EntityName, HostName, Level, OsdMap, PoolAccess, Rights};
+use cairn_types::{AuthKey, EntityKind, EntityName, HostName, OsdMap, PoolAccess, Rights};
 use std::path::{Path, PathBuf};
 
 const WRITES_KEY: &str = "writes a private key to the caller's machine";
@@ -99,9 +99,6 @@ impl Target {
         let layout = admin.layout()?;
         let conf = ClientConf::load(&layout.client_conf())?;
         let dir = self.out.clone().unwrap_or_else(|| name.id().into());
-        if self.ceph && admin.mon().osd_map().await?.levels.cluster == Level::FIRST {
-            bail!("--ceph needs level 2, but the cluster has level 1: `cairn upgrade finish` raises it");
-        }
         // Otherwise the client would lose the Ceph protocol with its old key.
         let ceph = Some(CephStatus::read(admin.mon()).await?);
         let ceph = ceph.filter(|ceph| self.ceph || ceph.clients.contains(&name.to_string()));
@@ -234,7 +231,6 @@ impl Action for Create {
             Kind::Hypervisor => rights_of(&grants),
         };
         let name = &self.entity.name;
-        // Only namespaces need level 3.
         let command = |key| match grants.iter().any(|grant| grant.namespace.is_some()) {
             true => {
                 AuthCommand::Put(Hypervisor { name: name.clone(), grants, key: Some(key), cephx_key: None })

@@ -104,7 +104,7 @@ impl Action for Add {
     type Output = ChangedJob;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (new, plan) = (self.scope.new_job(admin).await?, self.timing.plan(admin, None, true).await?);
+        let (new, plan) = (self.scope.new_job(admin).await?, self.timing.plan(None, true)?);
         let is_another = |(job, other): &(BackupJob, Plan)| job.tag != new.tag || !other.is_like(&plan);
         if jobs(admin, |job| job.target == new.target).await?.iter().any(is_another) {
             require_series(admin, &format!("a further job in {}", new.target)).await?;
@@ -140,7 +140,7 @@ impl Action for Set {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (job, known) = self.which.find(admin).await?;
-        let plan = self.timing.plan(admin, Some(&known), true).await?;
+        let plan = self.timing.plan(Some(&known), true)?;
         admin.change(VmScheduleCommand::Job((job.clone(), Some(plan.clone()))).into()).await?;
         done(describe(admin, &job, &plan).await?, changed(job))
     }

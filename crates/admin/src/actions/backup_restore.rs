@@ -3,7 +3,6 @@
 use super::prelude::*;
 use super::vm::Placed;
 use super::vm_snap::conclude;
-use crate::vm::require_level;
 use crate::vm::restore::Restoring;
 use crate::vm::targets::{Place, Selection};
 use cairn_backup::{BackupId, Manifest};
@@ -50,7 +49,6 @@ impl Action for Restore {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (name, new) = (&self.name, self.new.as_ref().unwrap_or(&self.name));
-        require_level(admin).await?;
         crate::local::nodes::require(admin).await?;
         let (folder, backup) =
             Selection::of(admin, name, self.backup).await?.newest(&self.place.open(admin).await?, name)?;

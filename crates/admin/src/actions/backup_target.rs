@@ -5,7 +5,6 @@ use crate::vm::{backup_key, nfs, targets};
 use cairn_backup::{Key, Target};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::vm_schedules::{BackupTarget, NfsExport, VmScheduleCommand, parse_target_name};
-use cairn_types::Level;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -87,7 +86,6 @@ impl Action for Add {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        crate::vm::require_level(admin).await?;
         let known = targets::all(admin.mon()).await?.get(name).cloned();
         let path = self
             .path
@@ -95,11 +93,6 @@ impl Action for Add {
             .or(known.as_ref().filter(|_| self.nfs.is_none()).map(|it| PathBuf::from(&it.path)));
         let path = std::path::absolute(path.unwrap_or_else(|| Path::new(MOUNTS).join(name)))?;
         let path = path.into_os_string().into_string().map_err(|_| invalid("invalid path: must be UTF-8"))?;
-        let is_level_3 = admin.mon().osd_map().await?.levels.cluster >= Level(3);
-        anyhow::ensure!(
-            is_level_3 || self.key_file.is_none(),
-            "encrypted backups need cluster level 3: run `cairn upgrade finish` first"
-        );
         let nfs = self.nfs.clone().map(|source| NfsExport { source, version: self.nfs_version.clone() });
         let nfs = nfs.or(known.as_ref().filter(|_| self.path.is_none()).and_then(|it| it.nfs.clone()));
         let source = |nfs: &Option<NfsExport>| nfs.as_ref().map(|export| export.source.clone());
@@ -120,7 +113,6 @@ impl Action for Add {
             if !export.is_valid() {
                 return Err(invalid("invalid --nfs: must be SERVER:/PATH, such as nas:/volume1/backups"));
             }
-            admin.require_level_3("an NFS target").await?;
             nfs::mount(export, &path)?;
         }
         let target = Target::open(path.as_ref())?;

@@ -1,12 +1,8 @@
 //! The bridges of machines.
 
 use super::network::{ChangedInterface, IpOptions, On, on_a_machine, parse_name};
-use super::node::job_on;
 use super::prelude::*;
-use cairn_mon_api::Work;
-use cairn_mon_api::network::BridgeChange;
 use cairn_mon_api::network_edit::{ALL_TAGGED, Device, NetworkEdit, Operation, Settings};
-use cairn_types::Level;
 
 outputs! {
     /// A bridge that was changed, or the task that changes it.
@@ -26,23 +22,7 @@ fn parse_vlans(text: &str) -> Result<(u16, u16), &'static str> {
     first.parse().ok().zip(last.parse().ok()).ok_or("must be a range such as 10-99")
 }
 
-/// Makes a change. Below level 3 it is sent as `former`, if that says the same.
-async fn change(admin: &Admin, on: &On, edit: NetworkEdit, former: Option<BridgeChange>) -> Outcome<Create> {
-    if let Some(former) = former.filter(|it| !on.dry_run && NetworkEdit::from(it.clone()) == edit)
-        && admin.mon().osd_map().await?.levels.cluster < Level(3)
-    {
-        on.refuse_local(admin).await?;
-        let task = job_on(admin, &on.node, Work::ChangeBridge(former)).await?;
-        let text = format!(
-            "{}: {edit}: {}.",
-            on.node,
-            task.map_or("done".to_owned(), |task| format!("task {task}"))
-        );
-        return done(
-            text,
-            ChangedBridge { node: on.node.to_string(), bridge: edit.name, task, ..ChangedBridge::default() },
-        );
-    }
+async fn change(admin: &Admin, on: &On, edit: NetworkEdit) -> Outcome<Create> {
     let Done { text, output } = on.edit(admin, &edit.name, edit.operation, edit.settings).await?;
     let ChangedInterface { node, interface: bridge, tool, diff, restarts, task } = output;
     done(text, ChangedBridge { node, bridge, tool, diff, restarts, task })
@@ -87,13 +67,7 @@ impl Action for Create {
             operation: Operation::Create(device),
             settings: self.ip.settings(),
         };
-        change(
-            admin,
-            &self.on,
-            edit,
-            Some(BridgeChange::Create { name, port, is_vlan_aware: self.vlan_aware }),
-        )
-        .await
+        change(admin, &self.on, edit).await
     }
 }
 
@@ -117,7 +91,7 @@ impl Action for Convert {
             operation: Operation::Convert,
             settings: Settings::default(),
         };
-        change(admin, &self.on, edit, None).await
+        change(admin, &self.on, edit).await
     }
 }
 
@@ -155,7 +129,8 @@ impl Action for Remove {
         {
             bail!("{name} of {node} is no bridge: `cairn node interface rm` removes bonds and VLANs");
         }
-        let former = BridgeChange::Remove { name: name.clone() };
-        change(admin, &self.on, former.clone().into(), Some(former)).await
+        let edit =
+            NetworkEdit { name: name.clone(), operation: Operation::Remove, settings: Settings::default() };
+        change(admin, &self.on, edit).await
     }
 }

@@ -1,15 +1,10 @@
 //! The switch of the Ceph protocol.
 
 use super::prelude::*;
-use super::upgrade::below;
 use crate::document::ceph::CephStatus;
 use cairn_mon_api::ceph::{CephCommand, Key};
-use cairn_types::Level;
 
 /// Enable the Ceph protocol for Proxmox, libvirt, QEMU, `rbd` and Linux
-///
-/// From then on the cluster refuses cairn's own clients of level 1, also older clusters that mirror to this one: they
-/// would misread what librbd writes.
 #[derive(clap::Args)]
 pub struct Enable {}
 
@@ -19,21 +14,8 @@ impl Action for Enable {
     type Output = CephStatus;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let versions = crate::versions::read(&admin.session).await?.versions;
-        let old = below(&versions, Level(2), |_| true);
-        if versions.levels.cluster == Level::FIRST {
-            bail!(
-                "the Ceph protocol needs level 2, but the cluster has level 1: `cairn upgrade finish` raises it"
-            );
-        } else if versions.levels.clients == Level::FIRST && !old.is_empty() {
-            bail!(
-                "{} would misread what librbd writes: restart them with this cairn, or refuse them with \
-                 `cairn upgrade require-clients --level 2`",
-                old.join(", ")
-            );
-        }
         admin.change(Request::Ceph(CephCommand::Enable(Key(cairn_net::random_bytes())))).await?;
-        let text = "The Ceph protocol is on, and cairn's own clients need level 2. Give a hypervisor its key with\n\n    \
+        let text = "The Ceph protocol is on. Give a hypervisor its key with\n\n    \
                     cairn auth create NAME --kind hypervisor --pool POOL --ceph";
         done(text, CephStatus::read(admin.mon()).await?)
     }

@@ -12,7 +12,7 @@ use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::edit::preview;
 use cairn_mon_api::{CrushChange, CrushEdit, OsdCommand};
 use cairn_mon_client::CallError;
-use cairn_types::{Level, OsdId, OsdMap, Weight};
+use cairn_types::{OsdId, OsdMap, Weight};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeSet;
 
@@ -73,13 +73,6 @@ pub(super) fn refused(refusal: Refusal) -> CallError {
     CallError::Refused { code: refusal.code(), why: refusal.to_string() }
 }
 
-/// Returns the OSD map, if the cluster's level allows edits.
-pub(super) async fn editable_map(admin: &Admin) -> Result<OsdMap, CallError> {
-    let map = admin.mon().osd_map().await?;
-    let (needed, has) = (Level(2), map.levels.cluster);
-    if has < needed { Err(refused(Refusal::NeedsLevel { needed, has })) } else { Ok(map) }
-}
-
 /// Shows and checks the forecast of changes, and then sends them for the map that it was made from.
 pub(super) async fn edit(
     admin: &Admin,
@@ -87,7 +80,7 @@ pub(super) async fn edit(
     changes: impl Fn(&OsdMap) -> anyhow::Result<Vec<CrushChange>>,
 ) -> anyhow::Result<Edited> {
     for _ in 0..ATTEMPTS_MAX {
-        let before = editable_map(admin).await?;
+        let before = admin.mon().osd_map().await?;
         let edit =
             CrushEdit { version: before.crush.version, changes: changes(&before)?, pin: !manner.no_pin };
         let after = preview(&before, &edit).map_err(refused)?;
@@ -108,7 +101,7 @@ pub(super) async fn edit(
 /// Makes a change that is part of creating something, and so has no forecast.
 pub(super) async fn prepare(admin: &Admin, change: CrushChange) -> anyhow::Result<()> {
     for _ in 0..ATTEMPTS_MAX {
-        let version = editable_map(admin).await?.crush.version;
+        let version = admin.mon().osd_map().await?.crush.version;
         if send(admin, CrushEdit { version, changes: vec![change.clone()], pin: false }).await? {
             return Ok(());
         }

@@ -12,7 +12,7 @@ use cairn_mon_api::{NodeInfo, Work};
 use cairn_node::authority::cluster_key;
 use cairn_node::plan::EncryptOsds;
 use cairn_store::keys::{HolderKey, RecoveryKey, key_id};
-use cairn_types::{Level, OsdId, OsdMap};
+use cairn_types::{OsdId, OsdMap};
 
 /// Longest wait for machines that have just joined to get their monitor and their key.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,13 +119,6 @@ pub(super) async fn erase_key(admin: &Admin, osd: OsdId, keys: &KeyMap, map: &Os
     }
 }
 
-async fn check_level(admin: &Admin) -> anyhow::Result<()> {
-    match admin.mon().osd_map().await?.levels.cluster < Level(3) {
-        true => Err(invalid("encryption needs level 3: finish the upgrade first, as `cairn versions` says")),
-        false => Ok(()),
-    }
-}
-
 /// Protect the keys of encrypted OSDs, and print a recovery key
 ///
 /// Afterwards neither any number of disks nor one whole machine reveal data. Any two machines with a monitor unlock the
@@ -170,7 +163,6 @@ impl Action for Protect {
         if nodes.nodes.values().all(NodeInfo::is_local) {
             return Err(invalid(NEEDS_MACHINES));
         }
-        check_level(admin).await?;
         let (policy, from) = (&nodes.keys.policy, nodes.keys.policy.protection);
         // A new key alone does not change the kind of protection.
         let keeps_kind = self.new_recovery_key && !self.basic && !self.manual_unlock;
@@ -255,7 +247,6 @@ impl Action for Unprotect {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        check_level(admin).await?;
         let from = admin.mon().nodes().await?.keys.policy.protection;
         admin.change(KeyCommand::Protect { from, to: Protection::Off }.into()).await?;
         done("Key protection is off.", KeyProtection::of(&KeyPolicy::default()))
@@ -279,7 +270,6 @@ impl Action for Convert {
     type Output = Converted;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        check_level(admin).await?;
         let (nodes, map) = (admin.mon().nodes().await?, admin.mon().osd_map().await?);
         let plain = nodes.keys.states(&map).filter(|(_, state)| state.is_none()).map(|(osd, _)| osd);
         let osds: std::collections::BTreeSet<i32> =

@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::{Target, shared};
-use crate::dependants::{Operation, refuse};
+use crate::dependants::Operation;
 use crate::name::ImageName;
 use crate::text::{Size, bytes};
 use cairn_client::image::{self, CreateOptions};
@@ -207,9 +207,6 @@ pub struct Rename {
     /// New name, in the same pool
     #[arg(value_name = "POOL/NAME")]
     to: ImageName,
-    /// Before `cairn upgrade finish`: rename it even though its VMs and its schedule lose it
-    #[arg(long)]
-    force: bool,
 }
 
 impl Action for Rename {
@@ -222,14 +219,11 @@ impl Action for Rename {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Rename { name, to, force } = self;
+        let Rename { name, to } = self;
         if name.pool != to.pool {
             return Err(invalid("an image stays in its pool; `cairn image cp` copies it to another one"));
         }
         let target = Target::find(admin, name).await?;
-        if !target.has_ids && !force {
-            refuse(&format!("rename image {name} before `cairn upgrade finish`"), &target.referrers())?;
-        }
         target.rename(&to.image).await?;
         done(format!("Renamed image {name} to {to}."), named(to))
     }

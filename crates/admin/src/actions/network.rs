@@ -155,7 +155,6 @@ impl On {
         let (node, edit) = (&self.node, NetworkEdit { name: name.to_owned(), operation, settings });
         edit.check().map_err(invalid)?;
         self.refuse_local(admin).await?;
-        admin.require_level_3("this change of a network").await?;
         if !self.force {
             self.check_addresses(admin, &edit.settings).await?;
         }

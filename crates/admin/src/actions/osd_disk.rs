@@ -217,11 +217,6 @@ impl Replace {
         }
         if osds.len() > 1 && self.device.is_some() {
             let map = admin.mon().osd_map().await?;
-            if map.levels.cluster < cairn_types::Level(3) {
-                return Err(invalid(
-                    "--with needs level 3: finish the upgrade first, as `cairn versions` says",
-                ));
-            }
             shared_disk::check_placement(&map)?;
         }
         Ok(osds.into_iter().collect())

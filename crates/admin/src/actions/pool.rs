@@ -15,7 +15,7 @@ use cairn_client::image;
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::{DEFAULT_SIZE, usual_min_size};
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting};
-use cairn_types::{Level, PoolFlag, ShellWord};
+use cairn_types::{PoolFlag, ShellWord};
 use std::collections::BTreeSet;
 
 /// Time without a write after which `compression on` compresses an object, seconds.
@@ -165,9 +165,7 @@ impl Action for Set {
                 pool_coding::set(admin, &name, Choice::parse(&value)?, self.manner.dry_run).await?;
             return done(text, Setting { name, key, value, forecast: Some(forecast) });
         }
-        if matches!(parse(&key, &value), Ok(PoolSetting::Rule(_)))
-            && (self.manner.dry_run || admin.mon().osd_map().await?.levels.cluster > Level::FIRST)
-        {
+        if matches!(parse(&key, &value), Ok(PoolSetting::Rule(_))) {
             return self.set_rule(admin).await;
         }
         let text = if key == "trash" {

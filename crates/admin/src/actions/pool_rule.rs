@@ -1,6 +1,6 @@
 //! The options with which a pool chooses its OSDs.
 
-use super::crush::{ANY_CLASS, NO_CLASS, editable_map, prepare, refused};
+use super::crush::{ANY_CLASS, NO_CLASS, prepare, refused};
 use super::prelude::*;
 use cairn_balance::oversized_pools;
 use cairn_crush::layout::Layout;
@@ -78,7 +78,7 @@ impl RuleOptions {
             class: None,
             failure_domain: HOST.to_owned(),
         });
-        let mut trial = editable_map(admin).await?;
+        let mut trial = admin.mon().osd_map().await?;
         let (mut crush, pool) = (binary::decode(trial.crush.bytes())?, PoolId(trial.pool_max.0 + 1));
         let crush_rule = rules::provide(&mut crush, &spec).map_err(refused)?;
         trial.crush = CrushBlob::new(trial.crush.version, binary::encode(&crush)?);

@@ -155,20 +155,15 @@ impl Settings {
                 );
             }
         }
-        let command = if target.has_ids {
-            // A rename that was killed has left the schedule under the old name.
-            target.tell_name(Some(&name.image)).await?;
-            let (id, every_ms) = (target.reference(), self.every.map(text::millis));
-            ScheduleCommand::Patch(Box::new(SchedulePatch {
-                image: path(name),
-                id,
-                every_ms,
-                keep: self.keep,
-                to: new_to,
-            }))
-        } else {
-            ScheduleCommand::Set { image: path(name), every_ms, keep, to: to.clone() }
-        };
+        // A rename that was killed has left the schedule under the old name.
+        target.tell_name(Some(&name.image)).await?;
+        let command = ScheduleCommand::Patch(Box::new(SchedulePatch {
+            image: path(name),
+            id: target.reference(),
+            every_ms: self.every.map(text::millis),
+            keep: self.keep,
+            to: new_to,
+        }));
         let every = text::time_in_words(Duration::from_millis(every_ms));
         admin
             .change(Request::Schedule(command))

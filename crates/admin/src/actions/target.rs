@@ -11,7 +11,7 @@ use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::schedules::{ImagePath, Schedule};
-use cairn_mon_api::{NamedImage, PoolCommand, ScheduleCommand};
+use cairn_mon_api::{NamedImage, PoolCommand};
 use cairn_types::Timestamp;
 
 pub struct Target<'a> {
@@ -19,7 +19,6 @@ pub struct Target<'a> {
     pub name: ImageName,
     pub pool: Pool,
     pub id: String,
-    pub has_ids: bool,
     references: References,
 }
 
@@ -27,17 +26,13 @@ impl<'a> Target<'a> {
     pub async fn find(admin: &'a Admin, name: &ImageName) -> anyhow::Result<Target<'a>> {
         let pool = admin.pool(&name.pool).await?;
         let id = image::id_of(&pool, &name.image).await?;
-        let (references, has_ids) = (References::read(admin.mon()).await?, admin.has_ids().await?);
-        Ok(Target { admin, name: name.clone(), pool, id, has_ids, references })
+        let references = References::read(admin.mon()).await?;
+        Ok(Target { admin, name: name.clone(), pool, id, references })
     }
 
     /// How VMs and schedules refer to it.
     pub fn reference(&self) -> ImageId {
-        ImageId {
-            pool: self.pool.id(),
-            name: self.name.image.clone(),
-            id: self.has_ids.then(|| self.id.clone()),
-        }
+        ImageId { pool: self.pool.id(), name: self.name.image.clone(), id: Some(self.id.clone()) }
     }
 
     pub fn vms(&self) -> Vec<VmName> {
@@ -46,10 +41,6 @@ impl<'a> Target<'a> {
 
     pub fn schedule(&self) -> Option<(&ImagePath, &Schedule)> {
         self.references.schedule(&self.pool, &self.name.image, &self.id)
-    }
-
-    pub fn referrers(&self) -> Vec<Dependant> {
-        self.references.of_image(&self.pool, &self.name.image, &self.id)
     }
 
     /// The guard for an operation on it. `verb` is such as "shrink".
@@ -123,12 +114,8 @@ impl<'a> Target<'a> {
             return Ok(());
         }
         let from = self.name.image.clone();
-        if self.has_ids {
-            let named = NamedImage { pool: self.pool.id(), id: self.id.clone(), from, to: to.cloned() };
-            self.admin.change(Request::Pool(PoolCommand::NameImage(named))).await?;
-        } else if let Some((image, _)) = self.schedule().filter(|_| to != Some(&from)) {
-            self.admin.change(Request::Schedule(ScheduleCommand::Remove { image: image.clone() })).await?;
-        }
+        let named = NamedImage { pool: self.pool.id(), id: self.id.clone(), from, to: to.cloned() };
+        self.admin.change(Request::Pool(PoolCommand::NameImage(named))).await?;
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ outputs! {
     Required { client_level: u8, shut_out: Vec<String> }
 }
 
-pub(super) fn below(versions: &Versions, level: Level, is_meant: impl Fn(&Process) -> bool) -> Vec<String> {
+fn below(versions: &Versions, level: Level, is_meant: impl Fn(&Process) -> bool) -> Vec<String> {
     let old = versions.processes.iter().filter(|process| process.build.level < level && is_meant(process));
     old.map(ToString::to_string).collect()
 }
@@ -98,7 +98,7 @@ impl Action for RequireClients {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let versions = versions::read(&admin.session).await?.versions;
         let Levels { cluster, clients } = versions.levels;
-        let level = self.level.map_or(cluster.max(Level(2)), Level).max(clients);
+        let level = self.level.map_or(cluster, Level).max(clients);
         if cluster < level {
             bail!(
                 "this needs level {level}, but the cluster has level {cluster}: `cairn upgrade finish` raises it"

@@ -74,8 +74,8 @@ pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<P
 }
 
 async fn started(admin: &Admin, name: &VmName, before: &Placement) -> anyhow::Result<Done<Placed>> {
-    if let (Phase::Started | Phase::Migrate, Some(node)) = (before.phase, before.occupies()) {
-        confirm_machine(&admin.session, name, node).await?;
+    if let (Phase::Started | Phase::Migrate, Some(_)) = (before.phase, before.occupies()) {
+        confirm_machine(&admin.session).await?;
     }
     let started = until_it_runs(&admin.session, name).await;
     if started.is_err()
@@ -404,9 +404,7 @@ impl Action for Remove {
         }
         crate::vm::unclaimed::spare(admin, hardware.images()).await;
         ask(admin, Command::Remove { vm: name.clone() }).await?;
-        if admin.has_ids().await.unwrap_or(false)
-            && let Ok(client) = admin.client().await
-        {
+        if let Ok(client) = admin.client().await {
             promotions::end(client, hardware.uuid).await;
         }
         if self.disks {

@@ -45,9 +45,6 @@ pub(crate) async fn edit_with<T>(
         let before = (whole.hardware.clone(), whole.vm.spec.clone());
         let (mut hardware, mut spec) = before.clone();
         let result = change(&whole, &mut hardware, &mut spec).await?;
-        if level == Level::FIRST {
-            hardware.forget_slots();
-        }
         check(&hardware, level)?;
         spare_root(name, &whole, &hardware)?;
         if !force && whole.vm.is_wanted() && can_boot(&whole.hardware) && !can_boot(&hardware) {
@@ -59,7 +56,7 @@ pub(crate) async fn edit_with<T>(
             progress::note(&format!("VM {name} has nothing to boot from after this change"));
         }
         identity::check(admin, name, &(&claims(&hardware) - &claims(&whole.hardware)), force).await?;
-        first_boot::follow_change(&whole, &mut hardware, level);
+        first_boot::follow_change(&whole, &mut hardware);
         if changes_disks(&whole.hardware, &hardware) {
             spare_held(name, &whole.hardware)?;
         }
@@ -69,10 +66,8 @@ pub(crate) async fn edit_with<T>(
         )
         .await;
         let changed_to = hardware.clone();
-        let command = match level > Level::FIRST {
-            true => VmCommand::Patch(Box::new(VmPatch { vm: name.clone(), before, after: (hardware, spec) })),
-            false => VmCommand::Set { vm: name.clone(), hardware: Box::new(hardware), spec },
-        };
+        let command =
+            VmCommand::Patch(Box::new(VmPatch { vm: name.clone(), before, after: (hardware, spec) }));
         match admin.change(Request::Vm(command)).await {
             Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) => {}
             changed => {
@@ -192,8 +187,6 @@ pub(crate) async fn outcome(
         text += &format!(" Pending{until}: {}.", pending.join("; "));
         let why = failure.or_else(|| Some(whole.running.as_ref()?.note.as_ref()?.to_string()));
         text.extend(why.map(|why| format!(" Cause: {why}.")));
-    } else if is_running && !admin.has_ids().await? {
-        text += " Its hardware changes when it is stopped and started again.";
     }
     let warning = lack(admin, name, &whole).await;
     text.extend(warning.iter().map(|warning| format!(" {warning}")));

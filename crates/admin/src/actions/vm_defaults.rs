@@ -4,7 +4,6 @@ use super::prelude::*;
 use crate::local::device::random_uuid;
 use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, DiskTransport, Need};
 use cairn_mon_api::{Hardware, NodeStatus};
-use cairn_types::Level;
 
 const CPUS: u16 = 2;
 /// Longest wait for the first report of a machine to the leading monitor.
@@ -61,21 +60,15 @@ pub(super) async fn renew(admin: &Admin, hardware: &mut Hardware) -> anyhow::Res
         hardware.cpu = shared_cpu(&machines);
         hardware.cpu_extras = shared_extras(&machines).map(str::to_owned).collect();
     }
-    if admin.mon().osd_map().await?.levels.cluster >= Level(3) {
-        hardware.generation_id.get_or_insert(u128::from_le_bytes(random_uuid()));
-    } else {
-        hardware.cpu_extras.clear();
-    }
+    hardware.generation_id.get_or_insert(u128::from_le_bytes(random_uuid()));
     Ok(())
 }
 
 /// A new VM without disks and cards.
 pub(super) async fn new_hardware(admin: &Admin) -> anyhow::Result<Hardware> {
     let mut hardware = Hardware { cpus: CPUS, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
-    if admin.has_ids().await? {
-        (hardware.guest.restarts_on_panic, hardware.has_4k_blocks, hardware.has_hotplug) = (true, true, true);
-        renew(admin, &mut hardware).await?;
-    }
+    (hardware.guest.restarts_on_panic, hardware.has_4k_blocks, hardware.has_hotplug) = (true, true, true);
+    renew(admin, &mut hardware).await?;
     Ok(hardware)
 }
 

@@ -212,11 +212,6 @@ impl GuestOptions {
             let _ = self.password_hash.set(crate::passwords::hash_for_guest(&text.0).map_err(invalid)?);
         }
         self.change(hardware)?;
-        if (hardware.is_container || hardware.guest != Default::default()) && !admin.has_ids().await? {
-            bail!(
-                "containers and settings of the guest need cluster level 2: run `cairn upgrade finish` first"
-            );
-        }
         match (&self.container_kernel, &hardware.kernel) {
             (Some(_), _) if !hardware.is_container => {
                 Err(invalid("--container-kernel is only for containers"))

@@ -21,7 +21,6 @@ pub struct Images<'a> {
     admin: &'a Admin,
     pub pool: Pool,
     vm: &'a VmName,
-    has_ids: bool,
     unfinished: Vec<Image<Pool>>,
     clone: Option<Image<Pool>>,
 }
@@ -30,8 +29,8 @@ impl<'a> Images<'a> {
     pub async fn new(admin: &'a Admin, pool: &str, vm: &'a VmName) -> anyhow::Result<Images<'a>> {
         admin.require(POOLS, Some(pool))?;
         super::target::check_plain_pool(pool)?;
-        let (pool, has_ids) = (admin.pool(pool).await?, admin.has_ids().await?);
-        Ok(Images { admin, pool, vm, has_ids, unfinished: Vec::new(), clone: None })
+        let pool = admin.pool(pool).await?;
+        Ok(Images { admin, pool, vm, unfinished: Vec::new(), clone: None })
     }
 
     /// The name of an image of this VM: `web`, `web.iso` and so on.
@@ -41,7 +40,7 @@ impl<'a> Images<'a> {
 
     fn reference(&self, image: &Image<Pool>) -> ImageId {
         let info = image.info();
-        ImageId { pool: self.pool.id(), name: info.name, id: self.has_ids.then_some(info.id) }
+        ImageId { pool: self.pool.id(), name: info.name, id: Some(info.id) }
     }
 
     /// Fails if an image has this name, unless a killed command has left it.
@@ -55,7 +54,7 @@ impl<'a> Images<'a> {
         name: &str,
         create: impl Future<Output = Result<Image<Pool>, ImageError>>,
     ) -> anyhow::Result<Image<Pool>> {
-        if self.has_ids { unclaimed::make(&self.pool, name, create).await } else { Ok(create.await?) }
+        unclaimed::make(&self.pool, name, create).await
     }
 
     async fn fill(

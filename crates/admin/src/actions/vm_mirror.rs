@@ -4,10 +4,10 @@ use super::prelude::*;
 use super::vm::Placed;
 use super::vm_snap::conclude;
 use crate::dependants::schedules;
+use crate::vm::Subject;
 use crate::vm::failover::{Promotion, demote};
 use crate::vm::heads::Origin;
 use crate::vm::lease::Lease;
-use crate::vm::{Subject, require_level};
 use cairn_client::image::ImageError;
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
@@ -99,7 +99,6 @@ impl Action for Promote {
     type Output = Placed;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        require_level(admin).await?;
         crate::local::nodes::require(admin).await?;
         let (name, pool, uuid) = (self.name.clone(), self.pool.clone(), self.uuid.clone());
         let (vm, snapshot) = Promotion { name, force: self.force, pool, uuid }.run(admin).await?;

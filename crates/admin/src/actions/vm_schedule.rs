@@ -93,12 +93,7 @@ pub(super) struct Timing {
 
 impl Timing {
     /// A plan without a mirror. What was not given is that of the `known` one.
-    pub(super) async fn plan(
-        &self,
-        admin: &Admin,
-        known: Option<&Plan>,
-        is_backup: bool,
-    ) -> anyhow::Result<Plan> {
+    pub(super) fn plan(&self, known: Option<&Plan>, is_backup: bool) -> anyhow::Result<Plan> {
         let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
         let every_ms =
             every_ms.ok_or_else(|| invalid("a new schedule needs an interval, such as --every 1d"))?;
@@ -106,11 +101,10 @@ impl Timing {
         if !is_backup && self.full_every.or(self.verify_every).is_some() {
             return Err(invalid("--full-every and --verify-every need --backup"));
         }
-        let has_upkeep = is_backup && admin.mon().osd_map().await?.levels.cluster >= cairn_types::Level(3);
         let new = Plan {
             every_ms,
             keep: if is_backup { BACKUPS_KEPT } else { Keep::USUAL },
-            upkeep: if has_upkeep { USUAL_UPKEEP } else { Upkeep::default() },
+            upkeep: if is_backup { USUAL_UPKEEP } else { Upkeep::default() },
             ..Plan::default()
         };
         let Plan { at_ms, keep, upkeep, .. } = *known.unwrap_or(&new);
@@ -165,7 +159,7 @@ impl Settings {
             }
             None => known.and_then(|known| known.to.clone()).filter(|_| !self.no_copy),
         };
-        let plan = Plan { to, ..self.timing.plan(admin, known, backup.is_some()).await? };
+        let plan = Plan { to, ..self.timing.plan(known, backup.is_some())? };
         // A mirror can be added, since that takes nothing away.
         let is_replaced =
             |known: &Plan| !plan.is_like(&Plan { to: known.to.clone().or(plan.to.clone()), ..known.clone() });

@@ -21,7 +21,6 @@ use cairn_mon_api::firewall::Network;
 use cairn_mon_api::hardware::{
     CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, parse_tag,
 };
-use cairn_types::Level;
 
 /// The least with which Windows 11 installs.
 const WINDOWS_MEMORY_MIB: u64 = 4096;
@@ -186,7 +185,7 @@ impl Settings {
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
         let mut hardware = Hardware { nets, ..new_hardware(admin).await? };
-        hardware.cloud_init.is_on_usb = level >= Level(3) && self.os().is_some_and(|os| os != Os::Linux);
+        hardware.cloud_init.is_on_usb = self.os().is_some_and(|os| os != Os::Linux);
         if self.os() == Some(Os::Windows) {
             hardware.memory_mib = WINDOWS_MEMORY_MIB;
         }

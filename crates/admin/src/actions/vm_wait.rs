@@ -7,7 +7,7 @@ use cairn_ha::timing::SHUTDOWN_MAX;
 use cairn_ha::{Halt, Leave, NoPlace, Phase, Reason, State, Vm, VmName};
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::CallError;
-use cairn_types::{HostName, Level};
+use cairn_types::HostName;
 use cairn_wire::ErrorCode;
 use std::collections::BTreeMap;
 
@@ -31,16 +31,8 @@ const LACK_TIMEOUT: Duration = Duration::from_secs(8);
 const KILL_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Waits until the monitors would have missed the machine of a started VM, if it has just failed.
-pub async fn confirm_machine(session: &Session, name: &VmName, node: &HostName) -> anyhow::Result<()> {
+pub async fn confirm_machine(session: &Session) -> anyhow::Result<()> {
     sleep(Duration::from_millis(session.mon.vms().await?.lease_ms) / 2).await;
-    // At that level they do not tell the status of guests.
-    if session.mon.osd_map().await?.levels.cluster == Level::FIRST
-        && session.mon.node_stop_checks().await?.get(node.as_str()).is_some_and(|check| check.is_down)
-    {
-        bail!(
-            "cannot tell whether VM {name} runs: no daemon of its machine {node} answers; see `cairn node ls`"
-        );
-    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use crate::text::{age, counted};
 use cairn_mon_api::limits::MAX_UPMAPS;
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::{CallError, MonClient};
-use cairn_types::{BalancerState, Digest, Level, Movement, OsdMap, PgState};
+use cairn_types::{BalancerState, Digest, Movement, OsdMap, PgState};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -45,9 +45,6 @@ impl Balancer {
         let upmaps = map.upmap.len() + map.upmap_items.len();
         let (state, reason) = match digest {
             _ if !enabled => ("off", "`cairn balancer on` starts it".to_owned()),
-            _ if map.levels.cluster < Level(2) => {
-                ("waiting", "it starts after `cairn upgrade finish`".to_owned())
-            }
             None => ("waiting", "no mgr is active; `cairn health` tells more".to_owned()),
             Some(digest) => explain(digest, upmaps),
         };

@@ -2,7 +2,6 @@
 
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::{CallError, MonClient};
-use cairn_types::Level;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -23,9 +22,7 @@ impl CephStatus {
     /// Asks the monitors.
     pub async fn read(mon: &MonClient) -> Result<CephStatus, CallError> {
         let (map, mons, mut clients) = (mon.osd_map().await?, mon.mon_map().await?.mons, Vec::new());
-        if map.levels.cluster > Level::FIRST
-            && let Reading::CephClients(names) = mon.read(Query::CephClients).await?
-        {
+        if let Reading::CephClients(names) = mon.read(Query::CephClients).await? {
             clients.extend(names.iter().map(ToString::to_string));
         }
         let monitors =

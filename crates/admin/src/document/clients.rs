@@ -4,7 +4,7 @@ use crate::dependants::if_allowed;
 use cairn_ceph::namespaces::grants_of;
 use cairn_mon_api::{NamespaceGrants, Query, Reading};
 use cairn_mon_client::{CallError, MonClient};
-use cairn_types::{Level, PoolAccess, Rights};
+use cairn_types::{PoolAccess, Rights};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -31,10 +31,7 @@ impl KeyOwner {
     /// Asks the monitors. They tell a hypervisor no namespaces.
     pub async fn all(mon: &MonClient) -> Result<Vec<KeyOwner>, CallError> {
         let (map, mut named) = (mon.osd_map().await?, NamespaceGrants::new());
-        if map.levels.cluster >= Level(3)
-            && let Some(Reading::NamespaceGrants(grants)) =
-                if_allowed(mon.read(Query::NamespaceGrants).await)?
-        {
+        if let Some(Reading::NamespaceGrants(grants)) = if_allowed(mon.read(Query::NamespaceGrants).await)? {
             named = grants;
         }
         let each = map.auth.iter().map(|(name, entity)| {

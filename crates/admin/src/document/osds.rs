@@ -49,7 +49,7 @@ pub struct Usage {
     pub used_bytes: u64,
     /// Bytes that are free.
     pub avail_bytes: u64,
-    /// Bytes that are set aside for metadata; 0 at level 1. Only those beyond the index region count as used.
+    /// Bytes that are set aside for metadata. Only those beyond the index region count as used.
     pub metadata_bytes: u64,
     /// Placement groups of which it has a copy.
     pub pgs: u32,

@@ -1,12 +1,7 @@
 //! Whether daemons may be stopped now.
 
-use cairn_ha::health::stop_risks_by_plan;
-use cairn_mon_api::{Query, Reading, StopCheck, StopRisk};
-use cairn_mon_client::{CallError, MonClient};
-use cairn_types::Level;
-use cairn_wire::ErrorCode;
+use cairn_mon_api::StopCheck;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
 /// Whether a machine, or some OSDs, may be stopped now.
@@ -32,24 +27,4 @@ impl StopAnswer {
             reasons: check.risks.iter().map(ToString::to_string).collect(),
         }
     }
-}
-
-/// Asks whether each machine may be stopped now. At level 1 the monitors leave VMs out, so their risks are added here.
-pub async fn node_checks(mon: &MonClient) -> Result<BTreeMap<String, StopCheck>, CallError> {
-    let mut checks = mon.node_stop_checks().await?;
-    if mon.osd_map().await?.levels.cluster > Level::FIRST {
-        return Ok(checks);
-    }
-    let state = mon.vms().await?;
-    let occupied: BTreeSet<_> = state.vms.values().filter_map(|vm| vm.placement.occupies()).collect();
-    for node in occupied {
-        let Some(check) = checks.get_mut(node.as_str()).filter(|check| !check.is_down) else { continue };
-        let plan = match mon.read(Query::VmWhatIf(node.clone())).await {
-            Ok(Reading::VmWhatIf(plan)) => Some(plan),
-            Err(error) if error.code() != ErrorCode::AGAIN => return Err(error),
-            _ => None,
-        };
-        check.risks.extend(stop_risks_by_plan(&state, node, plan.as_deref()).into_iter().map(StopRisk::Vm));
-    }
-    Ok(checks)
 }

@@ -1,7 +1,4 @@
 //! A job's side of the [lease](cairn_mon_api::StopLease) for stopping daemons.
-//!
-//! A cluster of the first level has none. There a job waits for the stops that it can see, and starts its own stopped
-//! daemons when it fails.
 
 use super::STOP_TIMEOUT;
 use crate::session::{Session, unexpected};
@@ -10,7 +7,7 @@ use cairn_mon_api::timing::STOP_LEASE_MS;
 use cairn_mon_api::{LeaseCommand, Reply, Request, Task, TaskCommand, TaskId, Work};
 use cairn_mon_client::CallError;
 use cairn_node::plan::{Job, Seen};
-use cairn_types::{HostName, Level};
+use cairn_types::HostName;
 use cairn_wire::ErrorCode;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -46,15 +43,13 @@ impl<'a> Lease<'a> {
         if let Some((id, task)) = self.session.mon.tasks(None).await?.iter().find(|(_, task)| stops(task)) {
             return Ok(Err(format!("task {id} is to {}", task.work)));
         }
-        if seen.osd_map.levels.cluster > Level::FIRST {
-            let (command, asked_by) = (self.command.to_owned(), self.session.name.clone());
-            let user = self.session.task_user().await?;
-            match self.ask(LeaseCommand::Take { job: self.job, command, asked_by, user }).await {
-                Err(CallError::Refused { code: ErrorCode::BUSY, why }) => return Ok(Err(why)),
-                taken => taken?,
-            };
-            self.is_held.store(true, Relaxed);
-        }
+        let (command, asked_by) = (self.command.to_owned(), self.session.name.clone());
+        let user = self.session.user.clone();
+        match self.ask(LeaseCommand::Take { job: self.job, command, asked_by, user }).await {
+            Err(CallError::Refused { code: ErrorCode::BUSY, why }) => return Ok(Err(why)),
+            taken => taken?,
+        };
+        self.is_held.store(true, Relaxed);
         Ok(Ok(()))
     }
 

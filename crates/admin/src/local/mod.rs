@@ -3,14 +3,12 @@
 pub mod adopt;
 pub mod bring_up;
 mod class;
-pub mod convert;
 pub mod device;
 pub mod disks;
 pub mod encrypt;
 pub mod erase;
 pub mod exported;
 pub mod genesis;
-pub mod legacy;
 pub mod locate;
 pub mod machine;
 pub mod mon;
@@ -60,12 +58,6 @@ pub fn start_command(layout: &Layout) -> String {
 }
 
 /// Opens a directory that must have a cluster. Where there is none at the default, it is that of the machine.
-pub fn open(dir: &Path) -> anyhow::Result<Layout> {
-    legacy::refuse(&Layout::new(dir))?;
-    open_any_release(dir)
-}
-
-/// Like [`open`], but also for a cluster that must be converted before it can start.
 pub fn open_any_release(dir: &Path) -> anyhow::Result<Layout> {
     let (layout, of_node) = (Layout::new(dir), Layout::new(NODE_DIR));
     let layout = match dir == Path::new(DEFAULT_DIR) && !layout.exists() && of_node.exists() {

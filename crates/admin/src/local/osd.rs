@@ -37,7 +37,7 @@ pub struct NewOsd {
     pub host: Option<String>,
     /// Device class. Default: that of the device.
     pub class: Option<String>,
-    /// Whether its store is not encrypted. Below level 3 none is.
+    /// Whether its store is not encrypted.
     pub is_plain: bool,
     /// What it keeps of the OSD whose disk it takes.
     pub former: Option<Former>,

@@ -11,7 +11,7 @@ use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock};
 use cairn_store::keys::DiskKey;
 use cairn_store::{CreateOptions, StoreError};
-use cairn_types::{Level, OsdId, OsdMap};
+use cairn_types::{OsdId, OsdMap};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -81,10 +81,10 @@ fn stable(links: &Path, path: &Path) -> PathBuf {
 }
 
 /// The index region of a new store, where it differs from the store's default. That gives a small device an eighth,
-/// because the index of level 1 cannot grow. What is free of the region holds no data.
-fn index_bytes(level: Level, device_bytes: u64) -> Option<u64> {
+/// although the index can grow, and what is free of the region holds no data.
+fn index_bytes(device_bytes: u64) -> Option<u64> {
     const LEAST: u64 = 24 << 20;
-    (level > Level::FIRST && device_bytes / 8 > LEAST).then(|| (device_bytes / 32).max(LEAST))
+    (device_bytes / 8 > LEAST).then(|| (device_bytes / 32).max(LEAST))
 }
 
 /// Creates the store of an OSD whose number is free or was destroyed. Without a disk, it is a new file. Returns
@@ -115,7 +115,7 @@ pub async fn make(
         len_bytes: disk.is_none().then_some(file_bytes),
         options: CreateOptions {
             force: disk.is_some_and(|disk| disk.is_wiped),
-            index_bytes: index_bytes(map.levels.cluster, disk.map_or(file_bytes, |disk| disk.len_bytes)),
+            index_bytes: index_bytes(disk.map_or(file_bytes, |disk| disk.len_bytes)),
             ..CreateOptions::default()
         },
         id: Some(osd),
@@ -132,7 +132,7 @@ pub async fn make(
         let linked = std::os::unix::fs::symlink(&disk.path, &half).and_then(|()| sync_name(&half));
         linked.with_context(|| format!("cannot create {}", half.display()))?;
     }
-    let key = (map.levels.cluster >= Level(3) && !wanted.is_plain).then(DiskKey::generate);
+    let key = (!wanted.is_plain).then(DiskKey::generate);
     let machine = super::machine::Machine::of(layout)?.name.unwrap_or_default();
     create_with_key(new, key.as_ref().zip(Some(machine.as_str())))
         .await
@@ -232,9 +232,8 @@ mod tests {
     use std::time::SystemTime;
 
     #[test]
-    fn only_an_index_that_can_grow_starts_small() {
-        assert_eq!(index_bytes(Level::FIRST, 1 << 30), None);
-        let regions = [128 << 20, 256 << 20, 1 << 30, 1 << 40].map(|bytes| index_bytes(Level::NEWEST, bytes));
+    fn the_index_starts_small() {
+        let regions = [128 << 20, 256 << 20, 1 << 30, 1 << 40].map(index_bytes);
         assert_eq!(regions, [None, Some(24 << 20), Some(32 << 20), Some(32 << 30)]);
     }
 

@@ -97,9 +97,8 @@ impl Cloning<'_> {
             hardware.guest.init.get_or_insert_default();
         }
         let is_template = vm.hold() == Some(&Hold::Template);
-        let level = vm.admin.mon().level().await?;
-        first_boot::follow_copy(saved, &mut hardware, is_template, level);
-        hardware.firewall.protect_new_vm(level);
+        first_boot::follow_copy(saved, &mut hardware, is_template);
+        hardware.firewall.protect_new_vm(vm.admin.mon().level().await?);
         identity::check(vm.admin, self.new, &(&identity::claims(&hardware) - &generated), self.force).await?;
         let mut images = NewImages::new(vm.admin);
         let filled = async {

@@ -7,10 +7,7 @@ use cairn_backup::Definition;
 use cairn_ha::{Incarnation, VmName};
 use cairn_mon_api::hardware::{DiskKind, ImageId};
 use cairn_mon_api::{Hardware, WholeVm};
-use cairn_types::Level;
 
-/// The level that stores what has run.
-pub const LEVEL: Level = Level(3);
 /// [`Hardware::unbooted_at`] of disks that have booted. `None` stands for the incarnation of a VM that never started.
 pub const BOOTED: Option<Incarnation> = Some(Incarnation(u64::MAX));
 
@@ -68,57 +65,52 @@ pub fn has_booted(whole: &WholeVm, hardware: &Hardware) -> bool {
 }
 
 fn had_booted(saved: &Definition) -> bool {
-    saved.level < LEVEL || saved.hardware.unbooted_at.is_some()
+    // Records of a retired level do not say.
+    saved.level.is_retired() || saved.hardware.unbooted_at.is_some()
 }
 
-fn skip_user_data(hardware: &mut Hardware, level: Level) {
+fn skip_user_data(hardware: &mut Hardware) {
     if user_data(hardware).is_some() && !hardware.cloud_init.skips_user_data {
-        hardware.cloud_init.skips_user_data = level >= LEVEL;
-        progress::note(match level >= LEVEL {
-            true => {
-                "the user data have run, and do not run again; `--user-data FILE` runs them at the next start"
-            }
-            false => {
-                "the user data run again at the next start; `cairn upgrade finish` first would prevent that"
-            }
-        });
+        hardware.cloud_init.skips_user_data = true;
+        progress::note(
+            "the user data have run, and do not run again; `--user-data FILE` runs them at the next start",
+        );
     }
 }
 
 /// Completes a change of a VM.
-pub fn follow_change(whole: &WholeVm, after: &mut Hardware, level: Level) {
+pub fn follow_change(whole: &WholeVm, after: &mut Hardware) {
     let before = &whole.hardware;
     let is_reverted = after.guest.init == whole.current().guest.init;
     if after.is_container || after.guest.init == before.guest.init || is_reverted {
         return;
     }
     let has_booted = has_booted(whole, before);
-    after.cloud_init.is_in_service |= has_booted && level >= LEVEL;
+    after.cloud_init.is_in_service |= has_booted;
     if user_data(after).is_some() && user_data(after) != user_data(before) {
-        after.unbooted_at = (level >= LEVEL).then_some(whole.vm.placement.incarnation);
+        after.unbooted_at = Some(whole.vm.placement.incarnation);
     } else if has_booted {
-        skip_user_data(after, level);
+        skip_user_data(after);
     }
 }
 
 /// Completes the hardware with which a VM of this incarnation returns to a snapshot or a backup.
-pub fn follow_return(saved: &Definition, hardware: &mut Hardware, incarnation: Incarnation, level: Level) {
-    hardware.unbooted_at =
-        if had_booted(saved) { BOOTED } else { Some(incarnation) }.filter(|_| level >= LEVEL);
+pub fn follow_return(saved: &Definition, hardware: &mut Hardware, incarnation: Incarnation) {
+    hardware.unbooted_at = if had_booted(saved) { BOOTED } else { Some(incarnation) };
 }
 
 /// Completes the hardware of a copy with a new UUID. `runs_again`: its user data are meant for each new machine.
-pub fn follow_copy(saved: &Definition, hardware: &mut Hardware, runs_again: bool, level: Level) {
+pub fn follow_copy(saved: &Definition, hardware: &mut Hardware, runs_again: bool) {
     (hardware.unbooted_at, hardware.cloud_init.is_in_service) = (None, false);
     if hardware.is_container || hardware.guest.init.is_none() && seed_disk(hardware).is_none() {
         return;
     }
     hardware.guest.init.get_or_insert_default();
     adopt_seed_disk(hardware);
-    hardware.cloud_init.is_copy = level >= LEVEL;
+    hardware.cloud_init.is_copy = true;
     if runs_again {
         hardware.cloud_init.skips_user_data = false;
     } else if had_booted(saved) {
-        skip_user_data(hardware, level);
+        skip_user_data(hardware);
     }
 }

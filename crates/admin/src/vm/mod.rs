@@ -44,5 +44,5 @@ pub(crate) mod unclaimed;
 
 pub(crate) use found::Found;
 pub use promotions::forget_promotions;
-pub(crate) use subject::{Subject, require_level, vm_named};
+pub(crate) use subject::{Subject, vm_named};
 pub use unclaimed::remove_abandoned;

@@ -14,9 +14,6 @@ pub(crate) async fn spare_vm_snapshots(
     is_hit: impl Fn(&snapshots::Snapshot) -> bool,
     what: impl Fn(&str) -> String,
 ) -> anyhow::Result<()> {
-    if !admin.has_ids().await? {
-        return Ok(());
-    }
     // A hypervisor's key may not read VMs.
     let vms = if_allowed(admin.mon().vm_outlines().await)?.unwrap_or_default();
     let client = admin.client().await?;

@@ -63,10 +63,9 @@ impl Restoring<'_> {
             let left_out = self.identify(admin, &mut hardware, replaced.as_ref()).await?;
             let incarnation =
                 replaced.as_ref().map(|vm| vm.whole.vm.placement.incarnation).unwrap_or_default();
-            let level = admin.mon().level().await?;
             match hardware.uuid == saved.hardware.uuid {
-                true => first_boot::follow_return(saved, &mut hardware, incarnation, level),
-                false => first_boot::follow_copy(saved, &mut hardware, false, level),
+                true => first_boot::follow_return(saved, &mut hardware, incarnation),
+                false => first_boot::follow_copy(saved, &mut hardware, false),
             }
             anyhow::Ok((hardware, replaced, left_out))
         };

@@ -116,8 +116,8 @@ impl<A: AdminIo> Subject<'_, A> {
         // A backup job may depend on a newer tag.
         let mut hardware = hardware.with_labels_of(&self.whole.hardware);
         identity::renew_generation(self.client, &mut hardware);
-        let (incarnation, level) = (self.whole.vm.placement.incarnation, self.admin.mon().level().await?);
-        first_boot::follow_return(&snapshot.record.vm, &mut hardware, incarnation, level);
+        let incarnation = self.whole.vm.placement.incarnation;
+        first_boot::follow_return(&snapshot.record.vm, &mut hardware, incarnation);
         self.check_images(&hardware).await?;
         super::unclaimed::spare(self.admin, self.whole.hardware.images()).await;
         let held = self

@@ -8,7 +8,6 @@ use cairn_backup::Definition;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::{Hardware, Request, VmCommand, VmPatch, WholeVm};
-use cairn_types::Level;
 use cairn_wire::ErrorCode;
 
 /// A VM as the monitors had it when it was read.
@@ -17,14 +16,6 @@ pub(crate) struct Subject<'a, A: AdminIo = crate::Admin> {
     pub client: &'a A::Client,
     pub name: VmName,
     pub whole: WholeVm,
-}
-
-pub(crate) async fn require_level<A: AdminIo>(admin: &A) -> anyhow::Result<()> {
-    ensure!(
-        admin.mon().level().await? > Level::FIRST,
-        "snapshots and backups of VMs need cluster level 2: run `cairn upgrade finish` first"
-    );
-    Ok(())
 }
 
 /// `None` if no VM has this name.
@@ -42,7 +33,6 @@ pub(crate) async fn name_of<A: AdminIo>(admin: &A, uuid: u128) -> anyhow::Result
 impl<'a, A: AdminIo> Subject<'a, A> {
     pub async fn read(admin: &'a A, name: &VmName) -> anyhow::Result<Subject<'a, A>> {
         let whole = admin.mon().vm(name).await?;
-        require_level(admin).await?;
         Ok(Subject { admin, client: admin.client().await?, name: name.clone(), whole })
     }
 
@@ -82,7 +72,7 @@ impl<'a, A: AdminIo> Subject<'a, A> {
             *image = Found::get(self.client, image).await?.reference();
         }
         let level = self.client.refresh().await?.levels.cluster;
-        let has_booted = level >= first_boot::LEVEL && first_boot::has_booted(&self.whole, current);
+        let has_booted = first_boot::has_booted(&self.whole, current);
         hardware.unbooted_at = first_boot::BOOTED.filter(|_| has_booted);
         Ok(Definition { name: self.name.clone(), level, hardware, spec: self.whole.vm.spec.clone() })
     }

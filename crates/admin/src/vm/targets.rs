@@ -12,7 +12,7 @@ use cairn_ha::VmName;
 use cairn_mon_api::vm_schedules::{BackupState, BackupTarget, VmJob, VmScheduleCommand, parse_target_name};
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::MonClient;
-use cairn_types::{Level, SharedMap, Timestamp};
+use cairn_types::{SharedMap, Timestamp};
 use std::path::PathBuf;
 
 // A doc comment would replace the help of the commands that have these options.
@@ -97,8 +97,7 @@ pub(crate) async fn report(admin: &Admin, target: &str, folder: &Folder) {
 /// Like [`report`], with a number of lost backups of which the folder has no trace.
 pub(crate) async fn report_with(admin: &Admin, target: &str, folder: &Folder, vanished: u32) {
     let told = async {
-        let is_stored = admin.mon().osd_map().await?.levels.cluster >= Level(3);
-        let Some(vm) = name_of(admin, folder.uuid).await?.filter(|_| is_stored) else { return Ok(()) };
+        let Some(vm) = name_of(admin, folder.uuid).await? else { return Ok(()) };
         let contents = folder.contents()?;
         let (whole, damaged): (Vec<_>, Vec<_>) =
             contents.backups.iter().partition(|it| contents.problem(it).is_none());

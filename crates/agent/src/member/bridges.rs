@@ -52,28 +52,6 @@ async fn repair(bridges: &Bridges, logged: &mut Option<String>) {
     *logged = failure;
 }
 
-/// For a request below level 3, whose sender has seen no preview, and expects no outage.
-pub async fn change_unseen(
-    machine: &Machine,
-    edit: &NetworkEdit,
-    told: &watch::Sender<String>,
-) -> anyhow::Result<()> {
-    let state = machine.session.mon.vms().await?;
-    if state
-        .vms
-        .values()
-        .any(|vm| vm.placement.occupies().is_some_and(|node| node.as_str() == machine.node.name))
-    {
-        let preview = Bridges::of(&machine.layout).preview(edit).await?;
-        anyhow::ensure!(
-            !preview.interrupts_cluster,
-            "{} restarts the cluster's interface, so VMs may fail over: put the machine into maintenance first",
-            preview.tool
-        );
-    }
-    change(machine, edit, told).await
-}
-
 /// Keeps the change only if the monitors, all addresses that answered before, the gateways and name resolution still work.
 pub async fn change(
     Machine { session, layout, .. }: &Machine,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// Pause after a failure. Until the cluster has level 3, the monitors refuse each report.
+/// Pause after a failure.
 const RETRY: Duration = Duration::from_secs(20);
 
 pub async fn report(mon: MonClient, layout: Layout, node: HostName) {

@@ -120,7 +120,7 @@ impl Machine {
             Work::RestartNode(node) => {
                 job::steps(session, &mut RestartNode::new(node), command, told).await?;
             }
-            Work::ChangeBridge(change) => super::bridges::change_unseen(self, &change.into(), told).await?,
+            Work::ChangeBridge(_) => anyhow::bail!("an older release has asked for this: repeat the command"),
             Work::EditNetwork(edit) => super::bridges::change(self, &edit, told).await?,
             Work::Power(job) => {
                 // The monitors elect a leader meanwhile, or lack their quorum until the machine is back.

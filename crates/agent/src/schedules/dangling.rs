@@ -1,6 +1,6 @@
 //! Tells the monitors of images that VMs lack, and of clones without a parent. Removes the snapshots of killed copies.
 
-use super::identity::{follow, stores_ids};
+use super::identity::follow;
 use super::snap_ids::Deferred;
 use cairn_admin::session::OPERATION_TIMEOUT;
 use cairn_client::image::{self, ImageError};
@@ -75,9 +75,6 @@ impl Checker {
             }
         }
         self.deferred.round(&self.client, round).await?;
-        if !stores_ids(&self.client) {
-            return Ok(());
-        }
         if round.is_multiple_of(SEARCH_ROUNDS) || self.found.keys().any(|pool| !pools.contains(pool)) {
             self.found.clear();
         }

@@ -1,15 +1,10 @@
 //! Finds images by id, and keeps the monitors' references to them up to date. An older command renames an image without
 //! telling them, and a cluster of the first level has stored no ids.
 
+use cairn_client::Pool;
 use cairn_client::image::{self, ImageError};
-use cairn_client::{Client, Pool};
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::{NamedImage, PoolCommand, Request};
-use cairn_types::Level;
-
-pub fn stores_ids(client: &Client) -> bool {
-    client.map().is_some_and(|map| map.levels.cluster > Level::FIRST)
-}
 
 /// Returns an image with its id and its current name; `None` if it was removed or is in the trash.
 pub async fn follow(pool: &Pool, name: &str, known: Option<&ImageId>) -> anyhow::Result<Option<ImageId>> {
@@ -22,7 +17,7 @@ pub async fn follow(pool: &Pool, name: &str, known: Option<&ImageId>) -> anyhow:
         },
     };
     let Some((id, current)) = found else { return Ok(None) };
-    if (known.is_none() || current != name) && stores_ids(pool.client()) {
+    if known.is_none() || current != name {
         let named =
             NamedImage { pool: pool.id(), id: id.clone(), from: name.to_owned(), to: Some(current.clone()) };
         pool.client().mon().change(Request::Pool(PoolCommand::NameImage(named))).await?;

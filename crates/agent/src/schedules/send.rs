@@ -58,7 +58,7 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
         None => false,
     };
     let to = connections.pool_of(&send.to, send.pool).await?;
-    if (send.pool.is_none() || to.pool_name() != send.to.pool) && identity::stores_ids(from.client()) {
+    if send.pool.is_none() || to.pool_name() != send.to.pool {
         let named = NamedPool { from: send.to.clone(), id: to.id(), to: to.pool_name().to_owned() };
         record(from.client().mon(), &send.image, ScheduleCommand::NamePool(named)).await;
     }

@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::document::disks::Disk;
 use crate::document::interfaces::{self, Interface};
 use crate::document::machines::{Machine, machines};
-use crate::document::stop::{StopAnswer, node_checks};
+use crate::document::stop::StopAnswer;
 use crate::rights::{Need, visible};
 use crate::{Identity, Problem};
 use axum::Json;
@@ -67,7 +67,7 @@ async fn safe_to_stop(
     State(cluster): State<Cluster>,
     caller: Identity,
 ) -> Result<Json<Vec<StopAnswer>>, Problem> {
-    let checks = node_checks(&cluster.mon).await?.into_iter().collect();
+    let checks = cluster.mon.node_stop_checks().await?.into_iter().collect();
     let checks = visible(&caller, "/nodes", checks, |(name, _)| name.clone());
     Ok(Json(checks.iter().map(|(name, check)| StopAnswer::new(name, check)).collect()))
 }

@@ -6,11 +6,8 @@
 use super::ops::{Route, State};
 use super::target::Target;
 use super::{ConnId, Objecter};
-use cairn_types::{EntityAddr, Level, OsdId, OsdInfo, OsdMap};
+use cairn_types::{EntityAddr, OsdId, OsdInfo, OsdMap};
 use std::net::IpAddr;
-
-/// Level that added reads from replicas.
-const LEVEL: Level = Level(2);
 
 /// Replica with one of the addresses `own` that should answer reads in place of the primary.
 fn local_replica(map: &OsdMap, target: &Target, own: &[IpAddr]) -> Option<(OsdId, EntityAddr)> {
@@ -18,7 +15,7 @@ fn local_replica(map: &OsdMap, target: &Target, own: &[IpAddr]) -> Option<(OsdId
         info.public.filter(|addr| addr.socket.ip().is_loopback() || own.contains(&addr.socket.ip()))
     };
     let primary = map.osds.get(&target.primary?.0).filter(|primary| here(primary).is_none())?;
-    if map.levels.cluster < LEVEL || map.pools.get(&target.pg.pool)?.primary_reads {
+    if map.pools.get(&target.pg.pool)?.primary_reads {
         return None;
     }
     target.full_acting_set()?.iter().find_map(|osd| {

@@ -125,7 +125,7 @@ async fn create_as(
     let header = Header {
         size: options.size,
         order: options.order,
-        // librbd's rollback relies on the copies that this feature makes. Clients of level 1 cannot write with it.
+        // librbd's rollback relies on the copies that this feature makes.
         features: FEATURES_DEFAULT | if io.has_rbd_clients() { FEATURE_DEEP_FLATTEN } else { 0 },
         object_prefix: object_prefix(&id),
         is_unfinished: false,

@@ -9,11 +9,9 @@ mod tests;
 
 use crate::limits::{MAX_FEATURES, MAX_MACHINE_BRIDGES, MAX_STATUSES};
 use crate::timing::{LEASE_MS_DEFAULT, LEASE_MS_MAX, RENEWALS_PER_LEASE, SHUTDOWN_ALONE_MAX, UNHANDLED_MAX};
-use crate::{
-    Answer, BootId, Capacity, End, Guest, Halt, Incarnation, Order, Renewal, Status, VmName, canary_on,
-};
+use crate::{Answer, BootId, Capacity, End, Guest, Incarnation, Order, Renewal, Status, VmName, canary_on};
 use cairn_core::{Core, Now, Steady};
-use cairn_types::{Level, PathProbe, SocketAddrs};
+use cairn_types::{PathProbe, SocketAddrs};
 use probes::Probes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -104,8 +102,6 @@ pub struct Agent {
     unhandled: BTreeMap<Incarnation, u32>,
     shuts_down: bool,
     statuses: BTreeMap<Incarnation, Status>,
-    /// The cluster's level, by the newest answer.
-    level: Level,
     first_version: Option<u64>,
     /// The leader has said that no guest waits for this machine's daemons.
     is_released: bool,
@@ -128,7 +124,6 @@ impl Agent {
             unhandled: BTreeMap::new(),
             shuts_down: false,
             statuses: BTreeMap::new(),
-            level: Level::FIRST,
             first_version: None,
             is_released: false,
             probes: Probes::default(),
@@ -154,7 +149,7 @@ impl Agent {
     /// its VMs have ended and that no other guest waits for them, or have not answered for so long that nobody shuts
     /// guests down.
     pub fn may_stop(&self, now: Steady) -> bool {
-        let needs_release = self.needs_lease() && self.level > Level::FIRST && !canary_on!(StorageStopsFirst);
+        let needs_release = self.needs_lease() && !canary_on!(StorageStopsFirst);
         (self.guests.is_empty() && (self.is_released || !needs_release))
             || now >= self.until + SHUTDOWN_ALONE_MAX
     }
@@ -178,17 +173,16 @@ impl Agent {
             ..Renewal::default()
         };
         // A new agent renews before it knows the features.
-        if let Some(mut host) = host.filter(|_| self.level > Level::FIRST) {
+        if let Some(mut host) = host
+            && let Some(first_version) = self.first_version
+        {
             host.features = host.features.into_iter().take(MAX_FEATURES).collect();
             host.bridge_faults.retain(|bridge, _| renewal.capacity.bridges.contains(bridge));
             renewal.capacity.host = Some(host);
             let mut statuses: Vec<_> = self.statuses.clone().into_iter().collect();
-            for (_, status) in statuses.iter_mut().filter(|_| self.level < Level(3)) {
-                status.halt.take_if(|halt| *halt == Halt::WaitsForStorage);
-            }
             statuses.sort_by_key(|(_, it)| (it.error.is_none(), it.halt.is_none(), it.network.is_none()));
             renewal.statuses = statuses.into_iter().take(MAX_STATUSES).collect();
-            renewal.first_version = self.first_version.unwrap_or_default();
+            renewal.first_version = first_version;
         }
         effects.push(Effect::Renew(renewal));
     }
@@ -222,6 +216,7 @@ impl Agent {
         }
         self.version = answer.version;
         self.probes.set_targets(now, &answer.probe);
+        let mut has_news = self.first_version.is_none();
         self.first_version.get_or_insert(answer.version);
         self.is_released = self.shuts_down && answer.may_stop;
         self.lease = Duration::from_millis(answer.lease_ms.min(LEASE_MS_MAX));
@@ -234,7 +229,6 @@ impl Agent {
         for incarnation in unknown.copied().collect::<Vec<_>>() {
             self.tell(incarnation, Order::Kill, effects);
         }
-        let mut has_news = std::mem::replace(&mut self.level, answer.level) < answer.level;
         for (incarnation, assignment) in answer.orders {
             let order = assignment.order;
             match self.guests.get(&incarnation) {

@@ -110,21 +110,23 @@ fn processes_follow_the_orders() {
 }
 
 #[test]
-fn a_renewal_has_nothing_above_the_level_of_the_cluster() {
+fn renewals_tell_of_the_host_from_the_first_answer_on() {
     let mut driver = started();
     let sent = driver.now().steady;
     let host = crate::Host { emulates: true, ..Default::default() };
     driver.handle(Event::Capacity(Capacity { host: Some(host.clone()), ..Capacity::default() }));
-    driver.handle(answer(sent, 4, &[(ONE, Order::Start)]));
-    let status = Status { is_emulated: true, ..Status::default() };
-    let mut renewal =
-        Renewal { boot: BOOT, sent, guests: [(ONE, Guest::Starting)].into(), ..Renewal::default() };
-    let effects = driver.handle(Event::Status { incarnation: ONE, status: status.clone() });
-    assert_eq!(effects, [Effect::Renew(renewal.clone())]);
+    let effects = driver.handle(answer(sent, 4, &[(ONE, Order::Start)]));
+    let mut renewal = Renewal {
+        boot: BOOT,
+        sent,
+        guests: [(ONE, Guest::Starting)].into(),
+        first_version: 4,
+        ..Renewal::default()
+    };
+    renewal.capacity.host = Some(host);
+    assert_eq!(effects.last(), Some(&Effect::Renew(renewal.clone())));
 
-    let Event::Answer(next) = answer(sent, 9, &[(ONE, Order::Keep)]) else { unreachable!() };
-    let effects = driver.handle(Event::Answer(Answer { level: Level(2), ..next }));
-    (renewal.capacity.host, renewal.statuses, renewal.first_version) =
-        (Some(host), [(ONE, status)].into(), 4);
-    assert_eq!(effects.last(), Some(&Effect::Renew(renewal)));
+    let status = Status { is_emulated: true, ..Status::default() };
+    renewal.statuses = [(ONE, status.clone())].into();
+    assert_eq!(driver.handle(Event::Status { incarnation: ONE, status }), [Effect::Renew(renewal)]);
 }

@@ -13,7 +13,7 @@ use crate::{
     Rule, State, Step, Vm, VmName, canary_on,
 };
 use cairn_core::{Now, Steady};
-use cairn_types::{HostName, Level, Timestamp};
+use cairn_types::{HostName, Timestamp};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -198,7 +198,7 @@ impl Manager {
         let Some(node) = placement.occupies().and_then(|node| self.nodes.get(node)) else { return };
         let (vm, incarnation) = (name.clone(), placement.incarnation);
         let is_silent = draft.now.steady >= node.until;
-        let is_brief = self.level > Level::FIRST && node.heard.as_ref().is_some_and(|heard| heard.is_brief);
+        let is_brief = node.heard.as_ref().is_some_and(|heard| heard.is_brief);
         match node.guest(incarnation) {
             // The cause comes with the next renewal.
             Some(Guest::Ended(End::Failed)) if is_brief && !is_silent => {}

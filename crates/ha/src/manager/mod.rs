@@ -26,7 +26,7 @@ use crate::{
     canary_on,
 };
 use cairn_core::{Core, Now, Steady};
-use cairn_types::{HostName, Level, PoolId, SocketAddrs};
+use cairn_types::{HostName, PoolId, SocketAddrs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::Reach;
@@ -49,8 +49,6 @@ pub enum Event {
         /// Its request and report.
         renewal: Renewal,
     },
-    /// The cluster's level. It counts as the first before.
-    Level(Level),
     /// The OSDs or the pools that serve have changed.
     Storage(Storage),
 }
@@ -100,7 +98,7 @@ struct Heard {
     statuses: BTreeMap<Incarnation, Status>,
     first_version: u64,
     unreachable: Option<BTreeSet<SocketAddrs>>,
-    /// Its agent has left out what level 2 added. It sends that as soon as it knows the level and the features.
+    /// Its agent is new, and sends the host and the statuses as soon as it has an answer and knows the features.
     is_brief: bool,
 }
 
@@ -118,7 +116,6 @@ struct Proposal {
 pub struct Manager {
     state: State,
     term: u64,
-    level: Level,
     nodes: BTreeMap<HostName, Node>,
     pools_down: BTreeSet<PoolId>,
     storage: Storage,
@@ -145,7 +142,6 @@ impl Manager {
         let is_rebuilt = state.term > 0 && state.number == 0;
         let mut manager = Manager {
             term: state.term + 1,
-            level: Level::FIRST,
             nodes: BTreeMap::new(),
             pools_down: BTreeSet::new(),
             storage: Storage::default(),
@@ -196,7 +192,7 @@ impl Manager {
     fn recent<'a>(&self, node: &'a Node, now: Steady) -> Option<&'a Heard> {
         let silence_max = Duration::from_millis(self.state.lease_ms) / 2;
         let heard = node.heard.as_ref().filter(|heard| now.since(heard.at) < silence_max)?;
-        (self.level == Level::FIRST || heard.capacity.host.is_some()).then_some(heard)
+        heard.capacity.host.is_some().then_some(heard)
     }
 
     fn answer_all(&mut self, now: Steady, effects: &mut Vec<Effect>) {
@@ -297,9 +293,7 @@ impl Manager {
             self.next_check = now;
         }
         let is_brief = capacity.host.is_none();
-        if self.level == Level::FIRST {
-            (capacity.host, statuses) = (None, BTreeMap::new());
-        } else if let Some(heard) = heard.filter(|heard| is_brief && heard.boot == boot) {
+        if let Some(heard) = heard.filter(|heard| is_brief && heard.boot == boot) {
             // Only its agent is new.
             (capacity.host, statuses) = (heard.capacity.host.clone(), heard.statuses.clone());
         }
@@ -376,10 +370,6 @@ impl Core for Manager {
             }
             Event::PoolsDown(pools) => {
                 self.pools_down = pools;
-                self.answer_all(now.steady, effects);
-            }
-            Event::Level(level) => {
-                self.level = level;
                 self.answer_all(now.steady, effects);
             }
             Event::Storage(storage) => (self.storage, self.next_check) = (storage, now.steady),

@@ -6,6 +6,7 @@ use crate::timing::{STARTS_AT_ONCE, lease_end};
 use crate::{Answer, Assignment, Incarnation, Order, Phase, Requested, Vm, canary_on};
 use cairn_core::Steady;
 use cairn_types::HostName;
+use cairn_types::Level;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ impl Manager {
         }
         self.boots.follow(&self.state, now);
         let orders = self.orders(name, now);
-        let (level, may_stop) = (self.level, self.may_stop(name, now));
+        let (level, may_stop) = (Level::OLDEST_RUNNING, self.may_stop(name, now));
         let lease_ms = self.state.lease_ms;
         let wait = if canary_on!(StartBeforeLeaseEnds) {
             lease_end(lease_ms) / 2

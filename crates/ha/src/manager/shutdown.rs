@@ -4,7 +4,7 @@ use super::{Manager, Node};
 use crate::timing::{LINGER, LINGER_IF_NEEDED, SHUTDOWN_MAX};
 use crate::{Order, Step, Vm, canary_on};
 use cairn_core::Steady;
-use cairn_types::{HostName, Level};
+use cairn_types::HostName;
 
 /// Fewest machines that serve without any one of them.
 const REDUNDANT_FROM: usize = 3;
@@ -15,7 +15,7 @@ impl Manager {
     /// Whether a machine that is being shut down may stop its daemons.
     pub(super) fn may_stop(&self, name: &HostName, now: Steady) -> bool {
         let since = self.nodes.get(name).and_then(|node| node.shuts_down_since);
-        let Some(since) = since.filter(|_| self.level > Level::FIRST) else { return false };
+        let Some(since) = since else { return false };
         let is_out = |node: &&Node| node.shuts_down_since.is_some() || self.recent(node, now).is_none();
         let is_spare = self.members().count() >= REDUNDANT_FROM && self.members().filter(is_out).count() == 1;
         let lingers = now < since + if is_spare { LINGER } else { LINGER_IF_NEEDED };

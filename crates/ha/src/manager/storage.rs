@@ -6,7 +6,7 @@ use crate::placement::whatif;
 use crate::timing::CUT_OFF_AFTER;
 use crate::{Guest, Halt, Incarnation, NoPlace, State, VmName, canary_on};
 use cairn_core::Steady;
-use cairn_types::{HostName, Level, PoolId, SocketAddrs};
+use cairn_types::{HostName, PoolId, SocketAddrs};
 use std::collections::BTreeSet;
 
 /// What the monitors know of the storage.
@@ -68,8 +68,7 @@ impl Manager {
             let mut guests = self.recent(node, now).into_iter().flat_map(|heard| heard.guests.keys());
             matches!(node.reach, Reach::Partial(_) | Reach::Evicted) || guests.any(|guest| node.waits(*guest))
         };
-        self.wants_probes =
-            self.level >= Level(3) && !canary_on!(StorageIgnored) && self.members().any(is_in_doubt);
+        self.wants_probes = !canary_on!(StorageIgnored) && self.members().any(is_in_doubt);
 
         let cut_off = self.nodes.iter().filter(|(_, node)| node.is_cut_off(now));
         let verdicts: Vec<_> =

@@ -48,7 +48,11 @@ impl Cluster {
     }
 
     fn renew(&mut self, index: usize, guests: &[(Incarnation, Guest)]) {
-        let capacity = Capacity { memory_mib: 64_000, ..Capacity::default() };
+        self.renew_with(index, Some(crate::Host::default()), guests);
+    }
+
+    fn renew_with(&mut self, index: usize, host: Option<crate::Host>, guests: &[(Incarnation, Guest)]) {
+        let capacity = Capacity { memory_mib: 64_000, host, ..Capacity::default() };
         let (sent, guests) = (self.driver.now().steady, guests.iter().copied().collect());
         let renewal = Renewal {
             boot: BootId(1),
@@ -67,7 +71,6 @@ impl Cluster {
         self.follow(effects);
     }
 
-    /// Renews as an agent of level 2.
     fn report(&mut self, index: usize, memory_mib: u64, rest: Renewal) {
         let capacity = Capacity { memory_mib, host: Some(crate::Host::default()), ..Capacity::default() };
         let renewal = Renewal { boot: BootId(1), sent: self.driver.now().steady, capacity, ..rest };
@@ -428,16 +431,15 @@ fn a_guest_that_stood_still_says_so_once() {
 }
 
 #[test]
-fn a_client_finds_the_leaders_risks_of_a_stop_in_its_plan() {
-    use crate::health::{stop_risks, stop_risks_by_plan};
+fn a_stop_risks_vms_without_another_place_and_without_restarts() {
     let mut cluster = Cluster::new(1, vms(2));
     cluster.renew(0, &[]);
     let (mut state, machines) = (cluster.state, [(node(0), Capacity::default())].into());
     state.vms.get_mut(&vm(1)).unwrap().spec.restart = crate::Restart::Never;
-    let plan = crate::placement::whatif(&state, &machines, &node(0));
-    let risks = stop_risks_by_plan(&state, &node(0), Some(&plan));
-    assert_eq!((risks.len(), &risks), (2, &stop_risks(&state, Some(&machines))[&node(0)]));
-    assert_eq!(stop_risks_by_plan(&state, &node(0), None), stop_risks(&state, None)[&node(0)]);
+    let risks = &crate::health::stop_risks(&state, Some(&machines))[&node(0)];
+    assert!(
+        matches!(&risks[..], [first, second] if first.contains("no other place") && second.contains("not restarted"))
+    );
 }
 
 #[test]
@@ -541,12 +543,11 @@ fn vms_that_leave_in_any_order_follow_one_plan() {
 #[test]
 fn the_cause_of_a_failure_is_kept_even_if_the_agent_is_new() {
     let mut cluster = Cluster::new(1, vms(1));
-    cluster.hand(Event::Level(Level(2)));
-    cluster.renew(0, &[]);
+    cluster.renew_with(0, None, &[]);
     assert_eq!(cluster.orders(0), [], "the features of the machine are unknown");
     cluster.report(0, 2_000, Renewal::default());
     let failed = [(Incarnation(1), Guest::Ended(End::Failed))];
-    cluster.renew(0, &failed);
+    cluster.renew_with(0, None, &failed);
     let status = Status { error: Some(crate::Note::new("qemu: no such device")), ..Status::default() };
     let statuses = [(Incarnation(1), status)].into();
     cluster.report(0, 2_000, Renewal { guests: failed.into(), statuses, ..Renewal::default() });
@@ -558,7 +559,6 @@ fn a_shutdown_ends_when_half_of_the_machines_have_restarted() {
     let mut state = vms(1);
     state.run(&Command::ShutDownAll(60), &BTreeSet::new(), Timestamp(0)).unwrap();
     let mut cluster = Cluster::new(3, state);
-    cluster.hand(Event::Level(Level(2)));
     for restarted in 0..3 {
         for index in 0..3 {
             let first_version = if index < restarted { cluster.state.version } else { 1 };
@@ -612,7 +612,6 @@ fn maintenance_migrates_to_a_fitting_processor_and_otherwise_restarts() {
         let mut state = vms(1);
         state.vms.get_mut(&vm(0)).unwrap().spec.has_host_cpu = has_host_cpu;
         let mut cluster = Cluster::new(3, state);
-        cluster.hand(Event::Level(Level::NEWEST));
         for _ in 0..3 {
             for (index, processor) in ["Intel a"].iter().chain(&others).enumerate() {
                 let (vendor, model) = processor.split_once(' ').unwrap();

@@ -21,7 +21,7 @@ pub struct Capacity {
     pub memory_mib: u64,
     /// Network bridges to which VMs can be connected.
     pub bridges: BTreeSet<String>,
-    /// The rest. At level 1 it is unknown, and the machine is taken to have everything.
+    /// The rest. While it is unknown, the machine is taken to have everything.
     #[serde(default, with = "Since::<2>")]
     pub host: Option<Host>,
 }
@@ -71,15 +71,6 @@ impl NoPlace {
         match self {
             NoPlace::Flawed((node, _)) => Ok(node),
             why => Err(why),
-        }
-    }
-
-    /// The nearest reason that a program of level 1 can decode.
-    pub fn at_first_level(&self) -> NoPlace {
-        match self {
-            NoPlace::Image((pool, _)) => NoPlace::Pool(*pool),
-            NoPlace::Feature(_) | NoPlace::Flawed(_) | NoPlace::Shutdown => NoPlace::NoMachine,
-            why => why.clone(),
         }
     }
 }

@@ -412,15 +412,6 @@ impl Placement {
         self.timeline.iter().map(|(at, moment)| (*at, describe(moment))).collect()
     }
 
-    /// Replaces what a program of level 1 cannot decode.
-    pub fn lower_to_first_level(&mut self) {
-        let noted = self.timeline.iter_mut().filter_map(|(_, moment)| match moment {
-            Moment::Waits(what) => Some(what),
-            _ => None,
-        });
-        noted.chain(&mut self.waits_for).for_each(|what| *what = what.at_first_level());
-    }
-
     /// Whether the last thing known of it is that it stood still.
     pub(crate) fn is_frozen(&self) -> bool {
         matches!(self.timeline.last(), Some((_, Moment::Frozen)))

@@ -168,7 +168,6 @@ impl World {
         let manager = Process::new(manager);
         monitors.leader = Some(Leader { machine, number, lease_until: now + LEASE, manager });
         self.note(|| format!("n{machine} leads the monitors"));
-        self.tell_manager(manager::Event::Level(cairn_types::Level::NEWEST));
         let pools_down = pools(self.monitors.pools_down);
         self.tell_manager(manager::Event::PoolsDown(pools_down));
         self.tell_storage();

@@ -9,7 +9,7 @@ use cairn_balance::Limits;
 use cairn_core::Steady;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
 use cairn_mon_api::{OptionSpec, Request, timing};
-use cairn_types::{BalancerState, Epoch, Level, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Weight};
+use cairn_types::{BalancerState, Epoch, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Weight};
 pub use round::{Planned, Round};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -139,7 +139,6 @@ impl Balancer {
         // Waiting costs nothing, so the state follows the cluster at once.
         let waits = match STOPPING_FLAGS.into_iter().find(|flag| map.flags.has(*flag)) {
             _ if !settings.is_enabled => Some(BalancerState::Off),
-            _ if map.levels.cluster < Level(2) => Some(BalancerState::Unknown),
             Some(flag) => Some(BalancerState::Flag(flag)),
             None => (!is_steady).then_some(BalancerState::Unsteady),
         };

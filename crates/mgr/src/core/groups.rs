@@ -210,8 +210,7 @@ impl Groups {
             if let Some(coding) = &report.coding {
                 digest.coding.entry(pg.pool).or_default().add(coding);
             }
-            let blocked_by = report.blocked_by.iter().filter(|_| map.levels.cluster >= Level(3));
-            let blocked_by: Vec<OsdId> = blocked_by.take(BLOCKERS_MAX).copied().collect();
+            let blocked_by: Vec<OsdId> = report.blocked_by.iter().take(BLOCKERS_MAX).copied().collect();
             if !is_well(state) || !blocked_by.is_empty() {
                 let since = match state.has(PgState::STALE) && !report.state.has(PgState::STALE) {
                     true => group.at,

@@ -271,12 +271,10 @@ impl Mgr {
         self.progress.add(now, left);
         effects
             .extend(self.balancer.tick(now, map, &self.groups, &digest.osds).map(Box::new).map(Effect::Plan));
+        (digest.balancer, digest.movement) = (self.balancer.planned.state, self.progress.movement());
+        digest.pg_bytes = self.groups.sizes(map, |space| space.replicated_bytes);
+        digest.state_runs = self.groups.state_runs(now, map);
         // An older monitor would reject the whole digest.
-        if map.levels.cluster >= Level(2) {
-            (digest.balancer, digest.movement) = (self.balancer.planned.state, self.progress.movement());
-            digest.pg_bytes = self.groups.sizes(map, |space| space.replicated_bytes);
-            digest.state_runs = self.groups.state_runs(now, map);
-        }
         if map.levels.cluster >= Level(4) {
             if !digest.coding.is_empty() {
                 digest.pg_coded_bytes = self.groups.sizes(map, |space| space.coded_bytes);

@@ -397,7 +397,7 @@ fn the_list_of_problems_is_limited_and_starts_with_the_worst() {
     let mut map = osd_map();
     map.epoch = Epoch(11);
     map.pools.get_mut(&PoolId(1)).unwrap().pg_num = 500;
-    map.levels.cluster = Level(2);
+    map.levels.cluster = Level::RELEASED;
     tell(&mut mgr, 0, Event::OsdMaps { full: Some(map), increments: Vec::new() });
     let states = [
         PgState::ACTIVE | PgState::REMAPPED,

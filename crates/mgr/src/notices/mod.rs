@@ -12,7 +12,6 @@ use cairn_mon_api::notices::Address;
 use cairn_mon_api::{NoticeCommand, NoticeMap, Query, Reading, Request};
 use cairn_mon_client::{CallError, MonClient};
 use cairn_types::Fsid;
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -54,8 +53,7 @@ async fn round(
 ) -> Result<(), CallError> {
     let mgr = || mgr.to_owned();
     let mut map = read(monitors, mgr()).await?;
-    let overview = storable(monitors, overview).await?;
-    let events = notifier.next_notice(cairn_clock::now(), &map, &overview);
+    let events = notifier.next_notice(cairn_clock::now(), &map, overview);
     if !events.is_empty() {
         monitors
             .change(Request::Notice(NoticeCommand::Record { mgr: mgr(), after: map.last_id, events }))
@@ -75,16 +73,6 @@ async fn round(
         }
     }
     Ok(())
-}
-
-async fn storable<'a>(monitors: &MonClient, overview: &'a Overview) -> Result<Cow<'a, Overview>, CallError> {
-    let mut overview = Cow::Borrowed(overview);
-    // The monitors would refuse a whole notice for one code above the cluster's level.
-    if overview.status.health.checks.keys().any(|code| code.level() > cairn_types::Level::FIRST) {
-        let level = monitors.osd_map().await?.levels.cluster;
-        overview.to_mut().status.health.checks.retain(|code, _| code.level() <= level);
-    }
-    Ok(overview)
 }
 
 async fn read(monitors: &MonClient, mgr: String) -> Result<NoticeMap, CallError> {

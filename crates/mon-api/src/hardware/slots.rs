@@ -91,12 +91,6 @@ impl Hardware {
         pinned
     }
 
-    /// Closes all gaps, since level 1 cannot store them.
-    pub fn forget_slots(&mut self) {
-        self.for_each_place(|place, _| *place = None);
-        self.empty_drives.clear();
-    }
-
     /// Changes the lists of devices while each states its slot. The same hardware then always has the same form.
     pub fn rearrange<T>(&mut self, change: impl FnOnce(&mut Hardware) -> T) -> T {
         *self = self.pinned();

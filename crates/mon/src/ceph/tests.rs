@@ -60,23 +60,21 @@ fn set_key(state: &mut ClusterState, n: u8) -> Result<(), ErrorCode> {
 }
 
 #[test]
-fn enabling_needs_the_level_and_keeps_the_tickets_of_running_clients() {
+fn enabling_keeps_the_tickets_of_running_clients() {
     let enable = |n| Request::Ceph(CephCommand::Enable(Key([n; 16])));
-    assert!(change(&mut cluster(Level::FIRST), enable(1)).is_err());
-    let mut state = cluster(Level(2));
+    let mut state = cluster(Level(3));
     let disable = Request::Ceph(CephCommand::Disable);
     for (request, secret) in
         [(enable(1), Some(1)), (enable(2), Some(1)), (disable, None), (enable(3), Some(3))]
     {
         change(&mut state, request).unwrap();
         assert_eq!(state.services.osd.ticket_secret(), secret.map(|n| Key([n; 16])));
-        assert_eq!(state.osd_map().levels.clients, Level(2));
     }
 }
 
 #[test]
 fn a_cephx_key_lasts_until_its_certificate_is_revoked_and_is_in_the_backup() {
-    let mut state = cluster(Level(2));
+    let mut state = cluster(Level(3));
     assert_eq!(set_key(&mut state, 2), Err(ErrorCode::NOENT));
     set_key(&mut state, 1).unwrap();
     // Expired certificates make room for these.
@@ -95,7 +93,7 @@ fn a_cephx_key_lasts_until_its_certificate_is_revoked_and_is_in_the_backup() {
 
 #[test]
 fn an_address_fences_its_session_or_its_network() {
-    let (mut state, session) = (cluster(Level(2)), SessionId::new(1 << 38 | 7, &name()));
+    let (mut state, session) = (cluster(Level(3)), SessionId::new(1 << 38 | 7, &name()));
     let (port, nonce) = session.as_port_and_nonce();
     for (action, is_fenced) in [("add", true), ("rm", false), ("rm", false)] {
         let command = |addr: &str, range: Value| json!({ "prefix": "osd blocklist", "blocklistop": action, "addr": addr, "range": range });
@@ -113,7 +111,7 @@ fn an_address_fences_its_session_or_its_network() {
 
 #[test]
 fn no_lock_is_broken_whose_owner_may_wait_for_the_protocol() {
-    let mut state = cluster(Level(2));
+    let mut state = cluster(Level(3));
     set_key(&mut state, 1).unwrap();
     let fence = |count, addr: &str| {
         let who = cairn_types::Fenced::Session(SessionId::new(count, &name()));
@@ -129,7 +127,7 @@ fn no_lock_is_broken_whose_owner_may_wait_for_the_protocol() {
 #[test]
 fn a_subscriber_gets_a_whole_map_and_then_each_increment() {
     let (mut state, mut history, mut subscription) =
-        (cluster(Level(2)), History::default(), Subscription::default());
+        (cluster(Level(3)), History::default(), Subscription::default());
     subscription.add("osdmap", 0);
     for (epochs, increments) in
         [(0, Some(0)), (0, None), (2, Some(2)), (40, Some(40)), (300, Some(0)), (2, Some(2))]
@@ -148,7 +146,7 @@ fn a_subscriber_gets_a_whole_map_and_then_each_increment() {
 
 #[test]
 fn every_command_survives_any_arguments() {
-    let (mut state, mut rng, mut accepted) = (cluster(Level(2)), Rng::new(1), 0);
+    let (mut state, mut rng, mut accepted) = (cluster(Level(3)), Rng::new(1), 0);
     let table = run(&mut state, json!({ "prefix": "get_command_descriptions" })).unwrap();
     let values = json!([
         null,

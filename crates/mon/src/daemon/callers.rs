@@ -81,8 +81,8 @@ impl Callers {
         if let Some(task) = self.local.remove(&own) {
             let _ = task.send(answer);
         } else if let Some(Waiting { from, tag, rights, .. }) = self.calls.remove(&own) {
-            if let (Answer::Read(reading), Some(connection)) = (&mut answer, self.connections.get(&from)) {
-                access::restrict(&rights, connection.build().level, reading);
+            if let Answer::Read(reading) = &mut answer {
+                access::restrict(&rights, reading);
             }
             self.answer_to(from, tag, answer);
         }

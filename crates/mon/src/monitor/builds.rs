@@ -5,7 +5,7 @@ use crate::service::versions::versions;
 use cairn_mon_api::message::level_of;
 use cairn_mon_api::{Answer, Call, Process, Versions};
 use cairn_paxos::{MonId, Steady};
-use cairn_types::{EntityKind, Level};
+use cairn_types::EntityKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -60,11 +60,6 @@ impl Monitor {
         self.builds.monitor(self.state.as_ref()?.mon_map().name_of(mon)?)
     }
 
-    /// Checks whether a monitor has lists of builds.
-    fn lists_builds(&self, mon: MonId) -> bool {
-        self.process_of(mon).is_some_and(|process| process.build.level > Level::FIRST)
-    }
-
     /// The leader to send the list to, and when.
     pub(super) fn builds_due(&self) -> Option<(MonId, Steady)> {
         let leader = self.node.leader().filter(|leader| *leader != self.node.id())?;
@@ -75,13 +70,11 @@ impl Monitor {
     pub(super) fn send_builds(&mut self, out: &mut Vec<Effect>) {
         let Some((leader, _)) = self.builds_due().filter(|(_, at)| *at <= self.now.steady) else { return };
         (self.builds.sent_at, self.builds.has_changed) = (Some(self.now.steady), false);
-        if self.lists_builds(leader) {
-            out.push(Effect::Send(leader, PeerMessage::Builds(self.builds.own.keys().cloned().collect())));
-        }
+        out.push(Effect::Send(leader, PeerMessage::Builds(self.builds.own.keys().cloned().collect())));
     }
 
     pub(super) fn take_builds(&mut self, from: MonId, mut processes: BTreeSet<Process>) {
-        if self.lead.is_some() && self.lists_builds(from) {
+        if self.lead.is_some() {
             processes.retain(|process| process.name.kind() != EntityKind::Mon);
             self.builds.others.insert(from, processes);
         }
@@ -91,7 +84,7 @@ impl Monitor {
     pub(super) fn versions(&self) -> Versions {
         let (Some(state), Some(lead)) = (&self.state, &self.lead) else { return Versions::default() };
         let responsive = self.node.responsive();
-        let is_current = |(mon, _): &(&MonId, _)| responsive.contains(mon) && self.lists_builds(**mon);
+        let is_current = |(mon, _): &(&MonId, _)| responsive.contains(mon);
         let others = self.builds.others.iter().filter(is_current).flat_map(|(_, processes)| processes);
         versions(state, self.builds.own.keys().chain(others).cloned().collect(), lead.replaced(self.now))
     }
@@ -99,7 +92,7 @@ impl Monitor {
     /// Returns the answer to a call that the leader could not read.
     pub(super) fn too_new_for_leader(&self, call: &Call) -> Option<Answer> {
         let needed = level_of(call);
-        let leader = self.node.leader().filter(|_| needed > Level::FIRST)?;
+        let leader = self.node.leader()?;
         let Process { name, build, .. } = self.process_of(leader)?;
         (needed > build.level).then(|| Answer::too_new_for(name, build))
     }

@@ -25,7 +25,9 @@ use cairn_mon_api::{
 use cairn_paxos::{
     Change, Event as LogEvent, Outcome, Payload, ProposalId, Request as LogRequest, Slot, Steady,
 };
-use cairn_types::{AuthEntity, EntityKind, EntityName, HostName, Level, MonId, MonStep, Rights, SessionId};
+use cairn_types::{
+    AuthEntity, EntityKind, EntityName, HostName, Level, Levels, MonId, MonStep, Rights, SessionId,
+};
 use cairn_wire::RequestId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -95,8 +97,8 @@ pub(super) struct Lead {
     flight: Option<Flight>,
     /// Recently rejected calls with their answers. A late copy of such a call must not take effect.
     rejected: Recent<Origin, Answer>,
-    /// The same for copies that come through other monitors, if the state lacks the rejection: below level 3, or
-    /// if the entry could not be encoded.
+    /// The same for copies that come through other monitors, if the state lacks the rejection because
+    /// the entry could not be encoded.
     rejected_ids: Recent<RequestId, Refusal>,
     /// Number of calls to combine in the next entry. Reduced after an entry was too large.
     batch: usize,
@@ -134,6 +136,17 @@ impl Lead {
             renewed_at: BTreeMap::new(),
             history_at: now.steady,
         }
+    }
+
+    /// Raises a retired level, while all calls wait. It need not ask for the daemons' builds, which may all be off:
+    /// the handshake refuses those that lack the new level.
+    fn migrate(&mut self, state: &ClusterState) {
+        if self.flight.is_none() && self.queue.is_empty() {
+            let levels = Levels { cluster: Level::OLDEST_RUNNING, ..state.osd_map().levels };
+            self.want(Request::Cluster(ClusterCommand::Raise(levels)));
+        }
+        // Nothing ticks meanwhile, so a deadline would stay due.
+        self.next_tick_ms = None;
     }
 
     /// Takes up what has arrived before `confirmed`, up to which this monitor is known to have led.
@@ -193,7 +206,7 @@ impl Lead {
 
     /// The history begins with the first report of a load. It needs no timer: reports and beacons keep arriving.
     fn record_history(&mut self, state: &ClusterState, now: Now) {
-        if now.steady < self.history_at || state.level() == Level::FIRST {
+        if now.steady < self.history_at {
             return;
         }
         self.history_at = now.steady + HISTORY_INTERVAL;
@@ -459,10 +472,11 @@ fn keep_quorum(
     Ok(Some(lost))
 }
 
-/// Returns the level to which a request raises the cluster's, if it does.
+/// Returns the level to which a request raises the cluster's, if a daemon may lack it.
 fn raises(state: &ClusterState, request: &Request) -> Option<Level> {
     let Request::Cluster(ClusterCommand::Raise(levels)) = request else { return None };
-    Some(levels.cluster).filter(|level| *level > state.level() && *level <= Level::NEWEST)
+    Some(levels.cluster)
+        .filter(|level| *level > state.level().max(Level::OLDEST_RUNNING) && *level <= Level::NEWEST)
 }
 
 /// Returns the session that a request may fence only if it is silent.
@@ -484,7 +498,7 @@ fn encode_within_level(
     // The entry that raises the level has the new one. An older monitor could otherwise apply it, and then store its
     // state under a level whose fields it lacks.
     let raised = entry.transaction.level().filter(|level| *level > state.level());
-    let payload = encode_entry_from(raised.unwrap_or(Level::FIRST), entry)?;
+    let payload = encode_entry_from(raised.unwrap_or_default(), entry)?;
     let (needed, has) =
         (level_of_payload(payload.as_slice()), entry.transaction.level().unwrap_or(state.level()));
     match needed <= has || canary == Some(LevelCanary::AcceptsNewFeature) {
@@ -508,6 +522,23 @@ impl Monitor {
     /// Performs the leader's tasks, if this monitor leads and may act.
     pub(super) fn lead_on(&mut self, out: &mut Vec<Effect>) {
         let Some(confirmed) = self.confirmed_until() else { return };
+        let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
+        if state.level().is_retired() {
+            lead.migrate(state);
+        } else {
+            self.serve(confirmed, out);
+        }
+        let Some(lead) = &mut self.lead else { return };
+        if lead.retry_at.is_some_and(|at| at > self.now.steady) {
+            return;
+        }
+        lead.retry_at = None;
+        self.draft(out);
+        self.change_members();
+    }
+
+    /// Takes up the calls that arrived before `confirmed`, watches the daemons, and answers reads.
+    fn serve(&mut self, confirmed: Steady, out: &mut Vec<Effect>) {
         let now = self.now;
         let digest = fresh(&self.digest, now);
         let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
@@ -533,12 +564,6 @@ impl Monitor {
         let Some(lead) = &mut self.lead else { return };
         lead.known.extend(later.iter().map(|(origin, _)| *origin));
         lead.reads = later;
-        if lead.retry_at.is_some_and(|at| at > now.steady) {
-            return;
-        }
-        lead.retry_at = None;
-        self.draft(out);
-        self.change_members();
     }
 
     /// Combines waiting requests into an entry and proposes it, unless one is in progress.
@@ -550,9 +575,7 @@ impl Monitor {
         let canary = self.level_canary();
         let stores_rejections = self.call_canary() != Some(CallCanary::RejectionNotStored);
         let is_raised = lead.queue.iter().take(lead.batch).any(|item| raises(state, &item.request).is_some());
-        let fences = lead.queue.iter().take(lead.batch).any(|item| fences_silent(&item.request).is_some());
-        let versions =
-            (fences || is_raised && canary != Some(LevelCanary::RaisesBlindly)).then(|| self.versions());
+        let versions = (is_raised && canary != Some(LevelCanary::RaisesBlindly)).then(|| self.versions());
         let Some(lead) = &mut self.lead else { return };
         let mut items = Vec::new();
         let mut draft = Draft::new(state, self.now.wall);
@@ -571,8 +594,8 @@ impl Monitor {
                 if let Some((versions, level)) = versions.as_ref().zip(raises(state, &item.request)) {
                     may_raise(versions, level)?;
                 }
-                if let Some((versions, session)) = versions.as_ref().zip(fences_silent(&item.request)) {
-                    lead.sessions.check_silent(session, versions, self.now.steady)?;
+                if let Some(session) = fences_silent(&item.request) {
+                    lead.sessions.check_silent(session, self.now.steady)?;
                 }
                 if let Request::Osd(OsdCommand::Boot { osd, ready, public, .. }) = &item.request {
                     self.paths.note_address(state, *osd, *public);

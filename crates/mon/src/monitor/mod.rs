@@ -371,15 +371,10 @@ impl Monitor {
 
     /// Handles a notification from a daemon connected here. It goes to the leader. Statistics and faults
     /// of paths go to all monitors, so that the next leader has them too.
-    fn take_own_news(&mut self, mut news: DaemonNews, out: &mut Vec<Effect>) {
+    fn take_own_news(&mut self, news: DaemonNews, out: &mut Vec<Effect>) {
         // Without a state, the driver could not check who sent it.
-        let Some(state) = &self.state else { return };
-        if let DaemonNews::Node { report, .. } = &mut news
-            && state.osd_map().levels.cluster == cairn_types::Level::FIRST
-        {
-            // An older leader would reject the whole report.
-            report.disks.iter_mut().for_each(|disk| disk.osds.clear());
-            report.interfaces.clear();
+        if self.state.is_none() {
+            return;
         }
         if let DaemonNews::Digest { .. } | DaemonNews::Path(_) = news {
             for peer in self.peers() {

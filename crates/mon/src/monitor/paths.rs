@@ -5,7 +5,7 @@ use super::{Effect, Monitor, PeerMessage, ProbeTarget, fresh};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport, PathReport, Request};
 use cairn_paxos::{Event as LogEvent, MonId};
-use cairn_types::{EntityAddr, Level, MonInfo, Network, PathFault, PathProbe};
+use cairn_types::{EntityAddr, MonInfo, Network, PathFault, PathProbe};
 
 /// Time without a leader after which callers are sent away. Even a few failed elections take less.
 const LEADERLESS_MAX_MS: u64 = 5_000;
@@ -63,7 +63,7 @@ impl Monitor {
         self.paths.heard(state, report.reporter, now);
         self.paths.note_failure(state, &report);
         // One report suffices between two machines, and the faulty one may be the first. Probes decide that better.
-        let target = lead.osds().host_judged_alone(report.target).filter(|_| state.level() >= Level(3));
+        let target = lead.osds().host_judged_alone(report.target);
         let is_left_to_probes = target.is_some_and(|host| match report.evidence {
             Evidence::Unanswered { .. } | Evidence::Silence { .. } if is_in_doubt => true,
             Evidence::Unanswered { .. } => {
@@ -100,7 +100,7 @@ impl Monitor {
 
     /// Nobody else probes a machine without OSDs, and a wrong MTU makes it look switched off.
     pub(super) fn probe_silent_monitor(&mut self, mon: MonId, out: &mut Vec<Effect>) {
-        if self.lead.is_some() && self.state.as_ref().is_some_and(|state| state.level() >= Level(3)) {
+        if self.lead.is_some() {
             let addr = self
                 .mon_map()
                 .peers()

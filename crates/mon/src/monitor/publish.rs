@@ -92,7 +92,8 @@ impl Subscribers {
 impl Monitor {
     /// Sends new maps and settings to subscribers.
     pub(super) fn publish(&mut self, out: &mut Vec<Effect>) {
-        let Some(state) = &self.state else { return };
+        // The leader is about to raise a retired level, at which no subscriber works.
+        let Some(state) = self.state.as_ref().filter(|state| !state.level().is_retired()) else { return };
         let is_moved = self.moved.is_moved();
         let Subscribers { entries, news, version, batches, .. } = &mut self.subscribers;
         if *version != Some(state.version()) {

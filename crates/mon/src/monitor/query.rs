@@ -8,7 +8,6 @@ use crate::service::vms::{history, images};
 use crate::service::{ClusterState, Refusal};
 use crate::service::{status, stop, versions};
 use cairn_mon_api::{Answer, Query, Reading};
-use cairn_types::Level;
 use std::collections::BTreeMap;
 
 /// Different queries answered in one turn. Computing the health of a large cluster takes several
@@ -44,16 +43,15 @@ impl Monitor {
 
     /// The state with what only the leader knows of VMs, for the queries that depend on it.
     fn observed(&self, state: &ClusterState, query: &Query) -> Option<ClusterState> {
-        let depends = match query {
+        let depends = matches!(
+            query,
             Query::Status
-            | Query::Health
-            | Query::NodeStopChecks
-            | Query::VmWhatIf(_)
-            | Query::VmDestination(..) => true,
-            // An older monitor may have to pass the answer on.
-            Query::Vms => state.level() > Level::FIRST,
-            _ => false,
-        };
+                | Query::Health
+                | Query::NodeStopChecks
+                | Query::VmWhatIf(_)
+                | Query::VmDestination(..)
+                | Query::Vms
+        );
         let vms =
             self.lead.as_ref().filter(|_| depends)?.vms().observed(&state.services.vms, self.now.steady)?;
         Some(state.with_vms(vms))
@@ -128,7 +126,7 @@ impl Monitor {
                 let place = cairn_ha::placement::destination(ha, &machines, vm, to.as_ref());
                 Reading::VmDestination(images::check_present(state, vm).and(place))
             }
-            Query::Vm(_) if state.level() > Level::FIRST => {
+            Query::Vm(_) => {
                 let mut reading = state.services.read(query.clone())?;
                 if let (Reading::Vm(whole), Some(lead)) = (&mut reading, &self.lead) {
                     whole.vm.placement.status = lead.vms().status(&whole.vm, self.now.steady);

@@ -4,7 +4,7 @@ use super::limits::REJECTION_LEN_MAX;
 use super::services::Drafts;
 use super::{ClusterState, Refusal, Rejection, Transaction, references};
 use cairn_mon_api::{Once, Reply, Request};
-use cairn_types::{Level, SessionId, Timestamp};
+use cairn_types::Timestamp;
 use cairn_wire::RequestId;
 
 /// A transaction under construction. Each command is checked against the state left by the previous ones. A
@@ -47,7 +47,7 @@ impl<'a> Draft<'a> {
         (once.born < oldest).then_some(Err(Refusal::TooOld { born: once.born, oldest }))
     }
 
-    /// Notes the rejection of a request that [`Self::recall`] does not know. From level 3 on, it is stored.
+    /// Notes the rejection of a request that [`Self::recall`] does not know.
     pub(crate) fn reject(&mut self, id: RequestId, refusal: &Refusal) {
         let why = clip_to(&refusal.to_string(), REJECTION_LEN_MAX);
         self.rejected.push((id, Rejection { code: refusal.code(), why }));
@@ -62,7 +62,6 @@ impl<'a> Draft<'a> {
         if once.born > self.base.version {
             return Err(Refusal::BornInFuture { born: once.born, have: self.base.version });
         }
-        self.next.osd.check_pool_name(SessionId(once.id.client), request)?;
         let reply = self.run(request)?;
         self.remember.push((once.id, reply.clone()));
         Ok(reply)
@@ -95,7 +94,6 @@ impl<'a> Draft<'a> {
         let Draft { base, now: made, next, remember, rejected, .. } = self;
         let last_client = (next.last_client != base.last_client).then_some(next.last_client);
         let changes = next.changes(base, made);
-        let rejected = if base.level() >= Level(3) { rejected } else { Vec::new() };
         Transaction { version: base.version + 1, made, changes, last_client, remember, rejected }
     }
 }

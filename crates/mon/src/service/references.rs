@@ -102,7 +102,6 @@ fn follow_all_jobs(next: &mut Drafts, now: Timestamp) -> usize {
 
 fn follow_pool(next: &mut Drafts, name: &str, new: &str) {
     if name != new {
-        next.osd.note_rename(name, new, next.last_client);
         schedules::names::move_pool(&mut next.schedules, name, Some(new));
         users::move_roles(&mut next.users, "pools", name, Some(new));
     }

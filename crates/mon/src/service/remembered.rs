@@ -6,7 +6,7 @@
 //! request born at or after the floor that is not found was therefore never carried out. Older requests are
 //! rejected.
 //!
-//! From level 3 on, rejections are stored too. A late copy could otherwise take effect after its sender was told
+//! Rejections are stored too. A late copy could otherwise take effect after its sender was told
 //! that nothing has changed.
 
 use super::limits::MAX_REMEMBERED;

@@ -7,8 +7,7 @@ use super::watch::ms;
 use super::{ClusterState, Refusal};
 use cairn_core::Steady;
 use cairn_mon_api::timing::SESSION_SILENT_MS;
-use cairn_mon_api::{Process, Versions};
-use cairn_types::{Level, SessionId};
+use cairn_types::SessionId;
 use cairn_wire::ErrorCode;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,11 +31,9 @@ impl Sessions {
         sessions
     }
 
-    /// Notes new sessions. Clients send no beacons at the first level.
+    /// Notes new sessions.
     pub fn observe(&mut self, state: &ClusterState, now: Steady) {
-        if state.level() > Level::FIRST
-            && self.assigned.back().is_none_or(|(count, _)| *count < state.last_client)
-        {
+        if self.assigned.back().is_none_or(|(count, _)| *count < state.last_client) {
             self.assigned.push_back((state.last_client, ms(now)));
         }
         while self.assigned.get(1).is_some_and(|(_, at_ms)| is_long_ago(*at_ms, now)) {
@@ -58,14 +55,7 @@ impl Sessions {
     }
 
     /// Refuses a session that may be alive.
-    pub fn check_silent(&self, session: SessionId, versions: &Versions, now: Steady) -> Result<(), Refusal> {
-        let sends_none =
-            |process: &&Process| process.build.level == Level::FIRST && session.belongs_to(&process.name);
-        if let Some(process) = versions.processes.iter().find(sends_none) {
-            let why =
-                format!("session {session} may be {process}, which runs an older cairn: {UNLOCK_ADVICE}");
-            return Err(Refusal::OfService { code: ErrorCode::PERM, why });
-        }
+    pub fn check_silent(&self, session: SessionId, now: Steady) -> Result<(), Refusal> {
         let is_expected =
             self.assigned.iter().any(|(count, at_ms)| session.count() <= *count && is_long_ago(*at_ms, now));
         if is_expected && self.heard.get(&session).is_none_or(|at_ms| is_long_ago(*at_ms, now)) {

@@ -2,7 +2,6 @@
 
 use super::health::add;
 use super::{ClusterState, Refusal};
-use cairn_ha::Phase;
 use cairn_mon_api::{NodeInfo, Process, Versions};
 use cairn_types::{Build, EntityKind, EntityName, Health, HealthCode, HostName, Level, Severity};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +11,7 @@ const NAMED_MAX: usize = 10;
 
 /// Compares the connected processes with those that the state has.
 pub fn versions(state: &ClusterState, told: BTreeSet<Process>, replaced: BTreeSet<HostName>) -> Versions {
-    let mut processes = told.into_iter().map(|process| check_role(state, process)).collect();
-    name_untold(state, &mut processes);
+    let processes: BTreeSet<Process> = told.into_iter().map(|process| check_role(state, process)).collect();
     let is_known = |process: &&Process| process.is_daemon_or_agent();
     let known: BTreeSet<&EntityName> =
         processes.iter().filter(is_known).map(|process| &process.name).collect();
@@ -45,39 +43,6 @@ fn check_role(state: &ClusterState, mut process: Process) -> Process {
         process.build = process.build.as_role(Build::CLIENT);
     }
     process
-}
-
-/// Gives roles to a machine's clients of the first level, which tell none. If it has one, then its agent and its VMs
-/// that have not told another build are such clients.
-fn name_untold(state: &ClusterState, processes: &mut BTreeSet<Process>) {
-    let first = Build::untold();
-    let untold = processes.iter().filter(|process| process.build == first);
-    let untold: Vec<_> =
-        untold.filter_map(|process| Some((process.clone(), machine_of(state, process)?))).collect();
-    if untold.is_empty() {
-        return;
-    }
-    // The roles that each machine has, and that none of its processes has told.
-    let mut missing: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for (name, vm) in state.services.vms.ha.vms.iter() {
-        if let (Phase::Started | Phase::Migrate, Some(node)) = (vm.placement.phase, vm.placement.occupies()) {
-            missing.entry(node.as_str()).or_default().insert(Build::vm_role(name));
-        }
-    }
-    for (process, _) in untold.iter().filter(|(_, node)| node.version == first.version) {
-        missing.entry(process.name.id()).or_default().insert(Build::AGENT.to_owned());
-    }
-    for told in processes.iter().filter(|told| told.name.kind() == EntityKind::Client) {
-        if let Some(roles) = missing.get_mut(told.name.id()) {
-            roles.remove(&told.build.role);
-        }
-    }
-    for (process, _) in &untold {
-        for role in missing.remove(process.name.id()).unwrap_or_default() {
-            processes.remove(process);
-            processes.insert(Process { build: first.as_role(role), ..process.clone() });
-        }
-    }
 }
 
 /// Rejects a level that a daemon or an agent may lack. VMs are clients, which keep working.
@@ -144,8 +109,10 @@ mod tests {
         let process = |name: &str, build| Process { name: name.parse().expect("a name"), host: None, build };
         let new = Build { version: "0.2.0".to_owned(), level: Level::NEWEST, role: "mon".to_owned() };
         for role in [Build::AGENT.to_owned(), Build::vm_role(&"web")] {
-            let told =
-                [process("mon.a", new.clone()), process("client.guest", Build::untold().as_role(role))];
+            let told = [
+                process("mon.a", new.clone()),
+                process("client.guest", Build { level: Level::RELEASED, ..new.as_role(role) }),
+            ];
             let versions =
                 Versions { silent: BTreeSet::new(), ..versions(&cluster(), told.into(), BTreeSet::new()) };
             assert_eq!(may_raise(&versions, Level::NEWEST), Ok(()));

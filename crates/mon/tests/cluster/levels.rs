@@ -33,6 +33,10 @@ impl Caller {
     }
 }
 
+fn release(level: u8) -> Build {
+    Build { version: format!("0.{level}.0"), level: Level(level), role: Build::CLIENT.to_owned() }
+}
+
 const READ_MAP: MonCall = MonCall { tag: CallTag(1), call: Call::Read(Query::OsdMap(None)) };
 
 #[test]
@@ -40,27 +44,36 @@ fn an_old_client_gets_what_it_can_read_until_it_is_shut_out() {
     test(async {
         let cluster = Cluster::start(&["a"]);
         let (admin, _updates) = cluster.client("client.admin").await;
-        let mut map = admin.osd_map().await.expect("a map");
+        let map = admin.osd_map().await.expect("a map");
         assert_eq!(map.levels, Levels { cluster: Level::NEWEST, clients: Level::FIRST });
 
-        let mut old = connect(&cluster, "client.new", None).await.expect("old clients are welcome");
+        // Release 0.1.1 tells no build.
+        for build in [None, Some(release(2))] {
+            let refused = connect(&cluster, "client.new", build).await.err().expect("a refusal");
+            assert!(
+                refused.is_refusal() && refused.to_string().contains("needs level 3 of its clients"),
+                "{refused}"
+            );
+        }
+        let mut old =
+            connect(&cluster, "client.new", Some(release(3))).await.expect("old clients are welcome");
         let (level, MonAnswer { answer, .. }) = old.ask(&READ_MAP).await;
-        map.levels = Levels::default();
-        assert_eq!((level, answer), (Level::FIRST, Answer::Read(Box::new(Reading::OsdMap(map)))));
+        assert_eq!((level, answer), (Level::RELEASED, Answer::Read(Box::new(Reading::OsdMap(map)))));
         let versions = admin.versions().await.expect("a list");
         let listed = versions.processes.iter().find(|process| process.name == name("client.new"));
-        assert_eq!(listed.expect("it is listed").build, Build::untold());
+        assert_eq!(listed.expect("it is listed").build, release(3));
 
-        let refused = connect(&cluster, "osd.0", None).await.err().expect("a refusal").to_string();
+        let refused =
+            connect(&cluster, "osd.0", Some(release(3))).await.err().expect("a refusal").to_string();
         assert!(
-            refused.contains("osd.0 runs cairn 0.1.0 with level 1, but this cluster needs level 4"),
+            refused.contains("osd.0 runs cairn 0.3.0 with level 3, but this cluster needs level 4"),
             "{refused}"
         );
 
         let levels = Levels { cluster: Level::NEWEST, clients: Level::NEWEST };
         admin.change(Request::Cluster(ClusterCommand::Raise(levels))).await.expect("it is raised");
         old.connection.closed().await;
-        let refused = connect(&cluster, "client.new", None).await.err().expect("a refusal");
+        let refused = connect(&cluster, "client.new", Some(release(3))).await.err().expect("a refusal");
         assert!(
             refused.is_refusal() && refused.to_string().contains("needs level 4 of its clients"),
             "{refused}"

@@ -9,8 +9,7 @@ use cairn_paxos::{Command, MonId, Proposal, Record, Request};
 use cairn_types::{Build, Level};
 
 fn process(name: &str, level: Level) -> Process {
-    let new = Build { version: "0.2.0".to_owned(), level, role: "daemon".to_owned() };
-    let build = if level == Level::FIRST { Build::untold() } else { new };
+    let build = Build { version: format!("0.{level}.0"), level, role: "daemon".to_owned() };
     Process { name: name.parse().expect("a name"), host: None, build }
 }
 
@@ -25,11 +24,11 @@ impl World {
         Some(process(&format!("mon.{}", char::from(b'a' + id.0 as u8)), host.level?))
     }
 
-    /// Tells the new monitors that a monitor has started, and it of all that run.
+    /// Tells the others that a monitor has started, and it of all that run.
     pub(super) fn introduce(&mut self, id: MonId) {
         for other in self.hosts.keys().copied().collect::<Vec<_>>() {
             for (to, of) in [(other, id), (id, other)].into_iter().take(1 + usize::from(other != id)) {
-                if let Some(process) = self.process_of(of).filter(|_| !self.is_old(to)) {
+                if let Some(process) = self.process_of(of) {
                     self.handle(to, Event::Connected(process));
                 }
             }
@@ -44,8 +43,8 @@ impl World {
         }
     }
 
-    pub(super) fn is_old(&self, id: MonId) -> bool {
-        self.hosts.get(&id).is_some_and(|host| host.level == Some(Level::FIRST))
+    pub(super) fn level_of_program(&self, id: MonId) -> Level {
+        self.hosts.get(&id).and_then(|host| host.level).unwrap_or(Level::NEWEST)
     }
 
     /// Returns a message as a monitor reads it. `None` if it cannot be sent to that release.

@@ -192,10 +192,9 @@ impl World {
         }
     }
 
-    /// A cluster of the first level, whose three monitors run programs with these levels.
-    pub fn of_releases(seed: u64, levels: [Level; 3], canary: Option<LevelCanary>) -> Self {
-        let (mut world, state) =
-            (World::empty(seed, canary), ClusterState::at_level(genesis(3), Level::FIRST));
+    /// A cluster of the level `stored`, whose three monitors run programs with these levels.
+    pub fn of_releases(seed: u64, stored: Level, levels: [Level; 3], canary: Option<LevelCanary>) -> Self {
+        let (mut world, state) = (World::empty(seed, canary), ClusterState::at_level(genesis(3), stored));
         for (n, level) in (0..).zip(levels) {
             world.add_host(
                 Setup::with_state(MonId(n), 0, Timing::default(), &state).expect("sound"),
@@ -273,7 +272,7 @@ impl World {
         host.monitor = Some(monitor);
         host.followers.clear();
         #[cfg(feature = "canary")]
-        if let Some(canary) = self.canary.filter(|_| !self.is_old(id)) {
+        if let Some(canary) = self.canary {
             self.host(id).monitor.as_mut().expect("it runs").set_level_canary(Some(canary));
         }
         self.handle(id, Event::Tick);
@@ -338,7 +337,7 @@ impl World {
         let tag = self.next_tag;
         self.next_tag += 1;
         // Clients do not send what a monitor cannot read.
-        if self.is_old(at) && level_of(&call) > Level::FIRST {
+        if level_of(&call) > self.level_of_program(at) {
             return tag;
         }
         self.tags.insert(tag, (client, at));

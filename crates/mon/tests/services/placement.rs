@@ -8,12 +8,12 @@ use cairn_crush::{Scratch, binary};
 use cairn_mon::monitor::PlacementCanary;
 use cairn_mon::service::osd::crush::{Topology, tree};
 use cairn_mon::service::osd::{edit, mixed_classes};
-use cairn_mon::service::{ClusterState, Draft, Genesis, Refusal};
+use cairn_mon::service::{Draft, Refusal};
 use cairn_mon_api::{
     CrushChange, CrushEdit, LeaderCommand, OsdCommand, PgCommand, PoolCommand, PoolSetting, Reply, Request,
     RuleSpec, ScaleStep, UpmapPlan,
 };
-use cairn_types::{Fsid, Level, OsdId, OsdMap, PgId, PoolId, Weight};
+use cairn_types::{OsdId, OsdMap, PgId, PoolId, Weight};
 use cairn_wire::ErrorCode;
 
 const POOL: PoolId = PoolId(1);
@@ -162,13 +162,6 @@ fn a_split_has_preconditions() {
     }
     cluster.ok(Request::Leader(LeaderCommand::OsdFull { full: true }));
     assert_eq!(cluster.refused(set(PoolSetting::PgNum(13))).code(), ErrorCode::NOSPC);
-
-    let genesis = Genesis { fsid: Fsid([3; 16]), now: START, mons: [].into(), auth: Default::default() };
-    cluster.state = ClusterState::at_level(genesis, Level::FIRST);
-    cluster.ok(pool("vms", Some(12), None));
-    for request in [set(PoolSetting::PgNum(13)), plan(cluster.map(), 0, &[]), cluster.edit([])] {
-        assert!(matches!(cluster.refused(request), Refusal::NeedsLevel { .. }));
-    }
 }
 
 #[test]

@@ -5,18 +5,18 @@ use cairn_ha::{Command, NoPlace, Rule, Spec, VmName};
 use cairn_mon::monitor::{encode_state, level_of_payload};
 use cairn_mon::service::health::{Quorum, View, health};
 use cairn_mon::service::vms::images::check_present;
-use cairn_mon::service::{ClusterState, Draft, Genesis};
+use cairn_mon::service::{ClusterState, Genesis};
 use cairn_mon_api::hardware::{Disk, DiskKind, ImageId};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::rights::{Grant, Role};
 use cairn_mon_api::schedules::{Destination, ImagePath, Keep, NamedPool, Peer, SchedulePatch};
 use cairn_mon_api::users::UserCommand;
 use cairn_mon_api::{
-    Dangling, Hardware, ImageCheck, NamedImage, NodeCommand, Once, PoolCommand, PoolSetting, Reply, Request,
+    Dangling, Hardware, ImageCheck, NamedImage, NodeCommand, PoolCommand, PoolSetting, Request,
     ScheduleCommand, VmCommand, VmPatch,
 };
-use cairn_types::{Fsid, HealthCode, Level, PoolId, SessionId, SnapId};
-use cairn_wire::{ErrorCode, RequestId};
+use cairn_types::{Fsid, HealthCode, Level, PoolId, SnapId};
+use cairn_wire::ErrorCode;
 
 const POOL: PoolId = PoolId(1);
 
@@ -133,22 +133,11 @@ fn snapshots_of_a_renamed_pool_never_reach_its_namesake() {
         cluster.state.osd_map().pools.values().map(|pool| pool.removed_snaps.count()).collect();
     assert_eq!(removed, [1, 0]);
     assert_eq!(cluster.refused(next(3)).code(), ErrorCode::NOENT);
-
-    let of_old_client = |cluster: &Cluster, count| {
-        let client = SessionId::new(count, &"client.a".parse().unwrap()).0;
-        let once = Once { id: RequestId { client, incarnation: 0, tid: 1 }, born: cluster.state.version() };
-        let request = Request::Pool(PoolCommand::RemoveSnap { name: "vms".into(), snap: SnapId(1) });
-        Draft::new(&cluster.state, START).run_once(once, &request).map_err(|refusal| refusal.code())
-    };
-    assert_eq!(of_old_client(&cluster, 1), Err(ErrorCode::STALE));
-    assert_eq!(of_old_client(&cluster, 2), Ok(Reply::Done), "it began after the rename");
-    cluster.batch(&[remove_pool("vms"), rename_pool("old", "vms")]);
-    assert_eq!(of_old_client(&cluster, 1), Ok(Reply::Done), "its pool has the name again");
 }
 
 #[test]
 fn schedules_and_roles_follow_their_pool_at_every_level() {
-    for level in Level::all() {
+    for level in [Level::RELEASED, Level::NEWEST] {
         let genesis =
             Genesis { fsid: Fsid([3; 16]), now: START, mons: Default::default(), auth: Default::default() };
         let mut cluster = Cluster { state: ClusterState::at_level(genesis, level), now: START };

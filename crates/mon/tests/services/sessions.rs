@@ -5,8 +5,8 @@ use cairn_core::Steady;
 use cairn_mon::service::limits::MAX_FENCED_SESSIONS;
 use cairn_mon::service::sessions::Sessions;
 use cairn_mon_api::activity::{ActivityCommand, ENTRIES_MAX};
-use cairn_mon_api::{AuthCommand, ClusterCommand, LockOwner, Process, Request, Versions};
-use cairn_types::{AuthKey, Build, Fenced, KeyHash, PoolAccess, PoolId, Rights, SessionId};
+use cairn_mon_api::{AuthCommand, ClusterCommand, LockOwner, Request};
+use cairn_types::{AuthKey, Fenced, KeyHash, PoolAccess, PoolId, Rights, SessionId};
 
 fn session(count: u64) -> SessionId {
     SessionId::new(count, &"client.admin".parse().unwrap())
@@ -14,24 +14,15 @@ fn session(count: u64) -> SessionId {
 
 #[test]
 fn a_session_is_silent_only_after_its_beacons_were_missed() {
-    let (mut cluster, mut versions) = (Cluster::new(), Versions::default());
+    let mut cluster = Cluster::new();
     let at = |seconds: u64| Steady(0).plus_ms(seconds * 1_000);
     cluster.batch(&[Request::Session, Request::Session]);
     let mut sessions = Sessions::new(&cluster.state, at(100));
     sessions.beacon(session(2), at(105));
     cluster.ok(Request::Session);
     sessions.observe(&cluster.state, at(110));
-    let silent_from =
-        |count| (110..200).find(|now| sessions.check_silent(session(count), &versions, at(*now)).is_ok());
+    let silent_from = |count| (110..200).find(|now| sessions.check_silent(session(count), at(*now)).is_ok());
     assert_eq!([1, 2, 3, 4].map(silent_from), [Some(115), Some(120), Some(125), None]);
-
-    versions.processes.insert(Process {
-        name: "client.admin".parse().unwrap(),
-        host: None,
-        build: Build::untold(),
-    });
-    let refusal = sessions.check_silent(session(1), &versions, at(200)).unwrap_err();
-    assert!(refusal.to_string().contains("runs an older cairn"), "{refusal}");
 }
 
 #[test]

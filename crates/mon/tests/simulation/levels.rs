@@ -1,4 +1,4 @@
-//! Monitors of four releases in one cluster. They are upgraded and downgraded under faults, then the level rises.
+//! Monitors of two releases in one cluster. They are upgraded and downgraded under faults, then the level rises.
 //!
 //! An old monitor is this code, given only what a program of its level can read. The world fails if one
 //! would have to store anything newer.
@@ -6,10 +6,10 @@
 use super::{count_of_commands, make_pool, once, seeds};
 use crate::harness::{Client, Habit, MS, Weather, World, addr};
 use cairn_mon::monitor::LevelCanary;
-use cairn_mon_api::notices::{Address, NoticeEvent, Secret};
-use cairn_mon_api::{Answer, Call, ClusterCommand, DaemonNews, NoticeCommand, Query, Request};
+use cairn_mon_api::users::UserCommand;
+use cairn_mon_api::{Answer, Call, ClusterCommand, DaemonNews, Query, Reading, Request};
 use cairn_paxos::MonId;
-use cairn_types::{HealthCode, Level, Levels};
+use cairn_types::{Level, Levels};
 use cairn_wire::ErrorCode;
 
 const RAISE: Request =
@@ -19,9 +19,9 @@ fn ids() -> [MonId; 3] {
     [0, 1, 2].map(MonId)
 }
 
-/// A cluster of the first level with a pool, whose monitors have these levels.
+/// A cluster of the last release, whose monitors have these levels.
 fn begin(seed: u64, levels: [u8; 3], canary: Option<LevelCanary>) -> World {
-    let mut world = World::of_releases(seed, levels.map(Level), canary);
+    let mut world = World::of_releases(seed, Level::RELEASED, levels.map(Level), canary);
     assert!(world.run_until_true(5_000, |world| world.leader().is_some()), "seed {seed}: no first leader");
     world
 }
@@ -36,22 +36,10 @@ fn replace(world: &mut World, id: MonId, level: Level) {
     world.start(id);
 }
 
-/// A request whose result can only be stored at the second level.
+/// A request that only the newest level has.
 fn new_feature(world: &mut World, at: MonId, tid: u64) -> u64 {
-    let (code, summary, next_step) = (HealthCode::MixedVersions, String::new(), String::new());
-    let events = vec![NoticeEvent::Health { code, level: None, summary, next_step }];
-    let request = Request::Notice(NoticeCommand::Record { mgr: "a".to_owned(), after: 0, events });
+    let request = Request::User(UserCommand::CreateGroup((format!("g{tid}"), Vec::new())));
     world.call(at, Call::Change { once: once(tid, 0), request })
-}
-
-/// Adds the target and the active mgr that [`new_feature`] needs.
-fn prepare_feature(world: &mut World, at: MonId, tid: u64) {
-    let address =
-        Address::Webhook { url: Secret("https://ops.example/".to_owned()), token: None, payload: None };
-    let request = Request::Notice(NoticeCommand::Add { name: "ops".to_owned(), address });
-    world.call(at, Call::Change { once: once(tid, 0), request });
-    world.news(at, DaemonNews::MgrBeacon { name: "a".to_owned(), addr: addr(6000) });
-    world.run_ms(100);
 }
 
 fn fault(world: &mut World) {
@@ -69,7 +57,7 @@ fn fault(world: &mut World) {
 
 /// Runs one seed, and returns the first failure.
 fn upgrade(seed: u64, canary: Option<LevelCanary>) -> Result<(), String> {
-    let mut world = begin(seed, [1, 1, 1], canary);
+    let mut world = begin(seed, [3, 3, 3], canary);
     assert!(matches!(world.ask(MonId(0), once(1, 0), make_pool()), Answer::Done { .. }));
     world.clients = (1..=2).map(|n| Client::new(n, 60, Habit::SameId)).collect();
     (0..2).for_each(|n| world.wake_client(n, 1));
@@ -83,14 +71,12 @@ fn upgrade(seed: u64, canary: Option<LevelCanary>) -> Result<(), String> {
     let mut tid = 1;
     // Forwards and back, as often as it happens. New features are asked for all the time.
     for _ in 0..12 {
-        let (id, level) =
-            (MonId(world.rng.below(3) as u32), Level([1, 2, 3, 4][world.rng.below(4) as usize]));
+        let (id, level) = (MonId(world.rng.below(3) as u32), Level(3 + world.rng.below(2) as u8));
         replace(&mut world, id, level);
         fault(&mut world);
         let pause = world.rng.below(1_500);
         world.run_ms(pause);
-        tid += 2;
-        prepare_feature(&mut world, id, tid - 1);
+        tid += 1;
         new_feature(&mut world, id, tid);
         world.run_ms(300);
     }
@@ -138,7 +124,7 @@ fn monitors_go_forwards_and_back_and_then_raise_the_level() {
 fn a_new_form_that_is_written_too_early_is_found() {
     for (canary, level) in [
         (LevelCanary::WritesNewestForm, "level 4"),
-        (LevelCanary::AcceptsNewFeature, "level 2"),
+        (LevelCanary::AcceptsNewFeature, "level 4"),
         (LevelCanary::RaisesBlindly, "was written"),
     ] {
         let found = (1..=20).find_map(|seed| upgrade(seed, Some(canary)).err());
@@ -172,9 +158,10 @@ fn lead_at(world: &mut World, level: Level) -> MonId {
 #[test]
 fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
     let mut world = begin(1, [4, 4, 4], None);
-    prepare_feature(&mut world, MonId(0), 1);
+    world.news(MonId(0), DaemonNews::MgrBeacon { name: "a".to_owned(), addr: addr(6000) });
+    world.run_ms(100);
     let tag = new_feature(&mut world, MonId(1), 2);
-    let says = "this needs level 2, but the cluster has level 1: `cairn upgrade finish` raises it";
+    let says = "this needs level 4, but the cluster has level 3: `cairn upgrade finish` raises it";
     assert_eq!(refusal(&mut world, tag), (ErrorCode::OPNOTSUPP, says.to_owned()));
 
     // The mgr's build is unknown until it connects.
@@ -195,8 +182,8 @@ fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
 fn the_level_does_not_rise_above_a_daemon_but_above_a_client() {
     let mut world = begin(1, [4, 4, 3], None);
     let leader = lead_at(&mut world, Level::NEWEST);
-    world.connect(leader, "client.hypervisor", Level::FIRST);
-    world.connect(MonId(1 - leader.0), "osd.7", Level::FIRST);
+    world.connect(leader, "client.hypervisor", Level::RELEASED);
+    world.connect(MonId(1 - leader.0), "osd.7", Level::RELEASED);
     world.run_ms(1_100);
     let tag = world.call(leader, Call::Change { once: once(1, 0), request: RAISE });
     let (code, why) = refusal(&mut world, tag);
@@ -209,9 +196,52 @@ fn the_level_does_not_rise_above_a_daemon_but_above_a_client() {
 
 #[test]
 fn a_call_that_the_leader_cannot_read_gets_an_error() {
-    let mut world = begin(1, [2, 1, 1], None);
-    lead_at(&mut world, Level::FIRST);
-    let tag = world.call(MonId(0), Call::Read(Query::Versions));
+    let mut world = begin(1, [4, 3, 3], None);
+    lead_at(&mut world, Level::RELEASED);
+    let tag = new_feature(&mut world, MonId(0), 1);
     let (code, why) = refusal(&mut world, tag);
-    assert!(code == ErrorCode::OPNOTSUPP && why.contains("runs cairn 0.1.0"), "{why}");
+    assert!(code == ErrorCode::OPNOTSUPP && why.contains("runs cairn 0.3.0"), "{why}");
+}
+
+/// Starts a stopped cluster of a retired level, and cuts the power again and again while it does. Returns the
+/// levels of the maps that were read meanwhile.
+fn migrate(seed: u64) -> Vec<Level> {
+    let stored = Level(1 + (seed % 2) as u8);
+    let mut world = World::of_releases(seed, stored, [Level::NEWEST; 3], None);
+    world.weather.flush_us = 8 * MS;
+    let mut reads = Vec::new();
+    while ids().into_iter().any(|id| level(&world, id) == stored) {
+        assert!(reads.len() < 3_000, "seed {seed}: the level does not rise");
+        reads.extend(ids().map(|id| world.call(id, Call::Read(Query::OsdMap(None)))));
+        world.run_until_true(5_000, |world| world.leader().is_some());
+        // The entry is proposed, written by some, decided, or applied.
+        let step_us = world.rng.below(40 * MS);
+        world.run_until(world.now_us + step_us);
+        fault(&mut world);
+        world.cut.clear();
+        ids().into_iter().for_each(|id| world.start(id));
+    }
+    assert!(world.run_until_true(10_000, World::even), "seed {seed}");
+    reads.push(world.call(MonId(0), Call::Read(Query::OsdMap(None))));
+    world.run_ms(3_000);
+    assert_eq!(world.check.failures.first(), None, "seed {seed}");
+    let level_read = |tag| match world.answers.get(tag)? {
+        Answer::Read(reading) => match &**reading {
+            Reading::OsdMap(map) => Some(map.levels.cluster),
+            other => panic!("{other:?}"),
+        },
+        _ => None,
+    };
+    reads.iter().filter_map(level_read).collect()
+}
+
+#[test]
+fn a_stopped_cluster_of_a_retired_level_is_raised_before_it_serves() {
+    for seed in seeds(40) {
+        let read = migrate(seed);
+        assert!(
+            !read.is_empty() && read.iter().all(|level| *level == Level::OLDEST_RUNNING),
+            "seed {seed}: {read:?}"
+        );
+    }
 }

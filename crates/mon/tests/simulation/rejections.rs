@@ -5,7 +5,6 @@ use crate::harness::{Weather, World};
 use cairn_mon::monitor::CallCanary;
 use cairn_mon_api::{Answer, Call, PoolCommand, Request};
 use cairn_paxos::MonId;
-use cairn_types::Level;
 
 const POOLS: u64 = 8;
 
@@ -94,22 +93,4 @@ fn a_rejected_request_never_takes_effect() {
 #[test]
 fn a_rejection_that_is_not_stored_is_found_out() {
     assert!((1..=20).any(|seed| rejected_and_done(seed, Some(CallCanary::RejectionNotStored)).1 > 0));
-}
-
-#[test]
-fn below_level_3_the_leader_knows_its_rejections_at_every_monitor() {
-    let mut world = World::of_releases(1, [Level::NEWEST; 3], None);
-    assert!(world.run_until_true(5_000, |world| world.leader().is_some()));
-    let leader = world.leader().expect("a leader");
-    assert_eq!(world.monitor(leader).state().expect("a state").level(), Level::FIRST);
-    let copies = |world: &mut World| {
-        let tags = [0, 1, 2].map(|mon| world.call(MonId(mon), snap(0)));
-        world.run_ms(1_000);
-        tags.map(|tag| matches!(world.answers.get(&tag), Some(Answer::Refused { .. })))
-    };
-    assert_eq!(copies(&mut world), [true; 3]);
-    assert!(matches!(world.ask(leader, once(2, 0), create(0)), Answer::Done { .. }));
-    assert_eq!(copies(&mut world), [true; 3]);
-    assert_eq!(snaps_of(&world, leader, 0), 0);
-    finish(&world);
 }

@@ -230,7 +230,11 @@ async fn greet(
             .map_err(|error| ConnectError::Stranger { addr, source: error.into() })?;
         match answer {
             Some((Handshake::Welcome(welcome), build)) if welcome.name == found.name => {
-                return Ok((welcome, Rest::new(build, buf)));
+                let rest = Rest::new(build, buf);
+                if rest.build.level.is_retired() {
+                    return Err(ConnectError::Retired { addr, version: rest.build.version });
+                }
+                return Ok((welcome, rest));
             }
             Some((Handshake::Refusal(refusal), _)) => return Err(ConnectError::Denied { addr, refusal }),
             Some(_) => {

@@ -10,7 +10,7 @@ use cairn_mon_api::NodeMap;
 use cairn_mon_client::{CallError, MonClient};
 use cairn_net::PeerId;
 use cairn_store::keys::{DiskKey, HolderKey, Locked, Share, ShareRequest};
-use cairn_types::{EntityKind, EntityName, HostName, KeyHash, Level, OsdMap, Rights};
+use cairn_types::{EntityKind, EntityName, HostName, KeyHash, OsdMap, Rights};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -166,7 +166,7 @@ pub async fn hold_keys(layout: Layout, node: HostName, mon: MonClient) {
 async fn step(layout: &Layout, node: &HostName, mon: &MonClient) -> Result<bool, NodeError> {
     let failed = |error: CallError| NodeError::Unavailable(error.to_string());
     let (nodes, map) = (mon.nodes().await.map_err(failed)?, mon.osd_map().await.map_err(failed)?);
-    if map.levels.cluster < Level(3) || !nodes.nodes.contains_key(node) {
+    if !nodes.nodes.contains_key(node) {
         return Ok(false);
     }
     // A failure of the one must not hold up the other.

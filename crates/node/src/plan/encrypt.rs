@@ -3,7 +3,7 @@
 use super::{Plan, Seen, Step};
 use cairn_mon_api::keys::KeyCommand;
 use cairn_mon_api::{OsdCommand, Request, Work};
-use cairn_types::{HostName, Level, OsdId, OsdInfo};
+use cairn_types::{HostName, OsdId, OsdInfo};
 
 /// Converts all OSDs. The monitors know the one that it is at, so another job can go on.
 #[derive(Clone, Debug)]
@@ -100,9 +100,6 @@ impl Plan for EncryptOsds {
 
     fn next(&mut self, seen: &Seen) -> Step {
         let (keys, map) = (&seen.nodes.keys, &seen.osd_map);
-        if map.levels.cluster < Level(3) {
-            return Step::Blocked("encryption needs level 3: run `cairn upgrade finish` first".to_owned());
-        }
         let plain = || keys.states(map).find(|(_, state)| state.is_none()).map(|(osd, _)| osd);
         let next = keys.converting.filter(|osd| map.osds.contains_key(osd)).or_else(plain);
         let Some((osd, info)) = next.and_then(|osd| Some((osd, map.osds.get(&osd)?))) else {

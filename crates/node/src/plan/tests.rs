@@ -45,6 +45,7 @@ fn info(run: u32) -> OsdInfo {
 fn cluster(hosts: usize) -> Seen {
     let names: Vec<String> = (1..=hosts).map(|n| format!("n{n}")).collect();
     let mut osd_map = OsdMap::new(Fsid([1; 16]), Timestamp(0), crush(hosts));
+    osd_map.levels.cluster = cairn_types::Level::RELEASED;
     let pool = cairn_types::Pool::new("vms", 3, PGS);
     osd_map.pools.insert(PoolId(1), pool);
     let mut digest =

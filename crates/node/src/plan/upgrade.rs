@@ -1,6 +1,6 @@
 //! Brings all processes of a cluster to the build that is installed on its machines, without stopping I/O or a VM.
 //!
-//! Mgrs and monitors come first, because old monitors cannot tell which OSDs and VMs are old. Then, machine by machine,
+//! Mgrs and monitors come first. Then, machine by machine,
 //! the VMs leave and the OSDs restart. A VM gets a new process by moving.
 
 use super::{Plan, Seen, Step};
@@ -77,6 +77,17 @@ impl Upgrade {
     }
 
     fn check_installed(&mut self, seen: &Seen) -> Then {
+        if let Some(why) = seen.osd_map.levels.retired() {
+            return Err(Step::Blocked(why));
+        }
+        // A restarted daemon would refuse it, and its I/O would stop.
+        if let Some(process) = self.versions.processes.iter().find(|process| process.build.level.is_retired())
+        {
+            return Err(Step::Blocked(format!(
+                "{process} runs cairn {}, which this one does not serve: restart it with release 0.3.0 or later",
+                process.build.version
+            )));
+        }
         if seen.nodes.nodes.values().all(NodeInfo::is_local) && self.old().next().is_some() {
             let why =
                 "a cluster of `cairn up` is upgraded by a restart: run `cairn down`, and `cairn up` again";
@@ -100,9 +111,7 @@ impl Upgrade {
 
     /// Refuses before the first restart what would stop the job at an OSD, when VMs have already moved.
     fn check_pools(&self, seen: &Seen) -> Then {
-        // Old monitors do not know the builds of OSDs.
-        let has_old_osd =
-            self.versions.hides_clients() || self.old().any(|process| process.name.kind() == EntityKind::Osd);
+        let has_old_osd = self.old().any(|process| process.name.kind() == EntityKind::Osd);
         match seen.osd_map.pools.values().find(|pool| pool.size <= pool.min_size) {
             Some(pool) if has_old_osd && !self.may_pause => Err(Step::Blocked(format!(
                 "pool '{}' has no replica to spare (size {}, min_size {}), so its I/O waits while an OSD restarts: \

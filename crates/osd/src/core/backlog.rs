@@ -31,8 +31,6 @@ pub(super) struct Conditions {
     pub may_delete: bool,
     /// Whether objects are not recovered yet. A search lacks them.
     pub lacks_objects: bool,
-    /// Whether the cluster's level has the clone index.
-    pub has_index: bool,
     /// Whether the store has space to build it.
     pub has_room: bool,
 }
@@ -110,7 +108,7 @@ impl Backlog {
         {
             return Next::Search(build.clone());
         }
-        let is_indexed = at.has_index && self.build.is_none();
+        let is_indexed = self.build.is_none();
         let has_due = is_indexed && self.due.as_ref().is_none_or(|due| !due.is_empty());
         let is_behind = at.is_primary && at.trimmed < at.removed_at;
         if self.pass.is_none() && !has_due && !is_behind {

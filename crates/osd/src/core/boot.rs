@@ -81,10 +81,15 @@ impl Osd {
         matches!(self.boot.phase, Phase::Stopping { .. } | Phase::Stopped)
     }
 
+    /// A disk of an old release waits for a map of a level that still runs. Storing that map upgrades the store.
+    fn may_boot(&self) -> bool {
+        self.maps.current().is_some_and(|map| !map.levels.cluster.is_retired())
+    }
+
     pub(super) fn boot_wake_at(&self) -> Option<Steady> {
         match self.boot.phase {
             Phase::Booting { ask_at, .. } => {
-                let ask_at = self.maps.current().map(|_| ask_at);
+                let ask_at = self.may_boot().then_some(ask_at);
                 ask_at.into_iter().chain(self.measures.wake_at()).min()
             }
             Phase::Up { beacon_at, .. } => Some(beacon_at),
@@ -135,9 +140,7 @@ impl Osd {
     pub(super) fn tick_boot(&mut self) {
         self.tick_measures();
         match self.boot.phase {
-            Phase::Booting { ask_at, wait_for }
-                if ask_at <= self.now.steady && self.maps.current().is_some() =>
-            {
+            Phase::Booting { ask_at, wait_for } if ask_at <= self.now.steady && self.may_boot() => {
                 let ask_at = self.now.steady.plus_ms(self.config.boot_retry_ms);
                 self.boot.phase = Phase::Booting { ask_at, wait_for };
                 let (now, map) = (self.now.steady, self.maps.current());

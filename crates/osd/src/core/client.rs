@@ -1,6 +1,6 @@
 //! Clients: admission of their requests, and replies.
 
-use super::rights::{access_for, forms_group, is_link_of_own_clone};
+use super::rights::{access_for, is_link_of_own_clone};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
@@ -337,9 +337,6 @@ impl Osd {
         let kind = kind_of(request).map_err(|code| (code, epoch))?;
         if !client.may(request, kind) {
             return no(ErrorCode::PERM);
-        }
-        if map.levels.cluster < cairn_types::Level(3) && forms_group(request) {
-            return no(ErrorCode::OPNOTSUPP);
         }
         let object = &request.object;
         if !map.pools.contains_key(&request.pg.pool) {

@@ -7,7 +7,7 @@
 use super::Osd;
 use bytes::Bytes;
 use cairn_pg::{IndexChange, ObjectKey, PgTransaction, StoreChange};
-use cairn_types::{Level, OsdMap, PgId, SnapId};
+use cairn_types::{PgId, SnapId};
 use std::collections::BTreeMap;
 
 /// Position of a search for clones.
@@ -58,11 +58,6 @@ pub struct ClonePage {
     pub next: Option<CloneSearch>,
 }
 
-/// Returns whether the cluster's level has the clone index.
-pub(super) fn has_index(map: &OsdMap) -> bool {
-    map.levels.cluster >= Level(2)
-}
-
 /// Change that puts the entries of clones where they belong. `is_listing`: they may have none yet.
 pub(super) fn move_entries(clones: &[FoundClone], is_listing: bool) -> IndexChange {
     let mut change = IndexChange::default();
@@ -108,9 +103,7 @@ impl Osd {
         let change = entries_of(txn);
         if change != IndexChange::default() {
             self.clones_change(pgid, txn.token, &change);
-            if self.maps.current().is_some_and(|map| has_index(map)) {
-                txn.objects.push(StoreChange::Index(change));
-            }
+            txn.objects.push(StoreChange::Index(change));
         } else if let [StoreChange::Index(change)] = &txn.objects[..] {
             self.clones_change(pgid, txn.token, change);
         }

@@ -106,7 +106,7 @@ pub enum PeerMessage {
     Ping(Ping),
     /// Answer to a heartbeat.
     Pong(Pong),
-    /// A plain write for a replica, on the client lane. From level 3.
+    /// A plain write for a replica, on the client lane.
     Write {
         /// As in [`PeerMessage::Group`].
         seq: u64,
@@ -117,14 +117,14 @@ pub enum PeerMessage {
         /// Coded sectors of the object afterwards.
         coded: Option<std::sync::Arc<cairn_coding::Coded>>,
     },
-    /// Replies of a replica to writes, on the client lane. From level 3.
+    /// Replies of a replica to writes, on the client lane.
     Durable {
         /// As in [`PeerMessage::Group`].
         seq: u64,
         /// The replies, in order.
         writes: Durables,
     },
-    /// A request for shards, or its answer. From level 3.
+    /// A request for shards, or its answer.
     Shelf {
         /// As in [`PeerMessage::Group`].
         seq: u64,

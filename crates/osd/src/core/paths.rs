@@ -7,12 +7,10 @@ use super::{Effect, Osd, patrol};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, PathReport};
 use cairn_pg::Canary;
-use cairn_types::{Level, Network, OsdId, OsdInfo, OsdMap, PathFault, PathProbe, PathVerdict, SocketAddrs};
+use cairn_types::{Network, OsdId, OsdInfo, OsdMap, PathFault, PathProbe, PathVerdict, SocketAddrs};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Level that added probes and their reports.
-const LEVEL: Level = Level(3);
 /// Round trip of a ping that causes a probe: Linux's shortest retransmission timeout, less the clocks' error.
 pub(super) const LATE_MS: u64 = 190;
 /// Time from one probe to the next while the monitors decide.
@@ -105,7 +103,7 @@ fn target(map: &OsdMap, ip: IpAddr, path: &Path) -> Option<(OsdId, SocketAddrs)>
 impl Osd {
     /// Schedules a probe of the paths to an OSD's machine.
     pub(super) fn suspect(&mut self, osd: OsdId, suspicion: Suspicion) {
-        let Some(map) = self.maps.current().filter(|map| map.levels.cluster >= LEVEL) else { return };
+        let Some(map) = self.maps.current() else { return };
         let Some(info) = map.osds.get(&osd).filter(|_| !self.config.pg.canary(Canary::NoPathProbes)) else {
             return;
         };

@@ -55,10 +55,8 @@ impl Osd {
         let Some(up_from) = self.up_from() else { return };
         let slow_before = self.now.steady.0.saturating_sub(self.config.slow_op_ms * 1_000);
         let slow_ops = self.ops.values().filter(|op| op.arrived_us < slow_before).count() as u32;
+        let damage = self.fullness.usage().damage;
         // Mgrs and monitors pass it on, and older ones would reject the whole report.
-        let has_metadata = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(2));
-        let is_level_3 = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(3));
-        let damage = if is_level_3 { self.fullness.usage().damage } else { Default::default() };
         let is_level_4 = self.is_level_4();
         let read_errors = self.read_errors.recent(self.now.steady, self.fullness.usage().read_errors);
         let stat = OsdStat {
@@ -69,7 +67,7 @@ impl Osd {
             commit_us: self.store_waits.mean_commit_us(self.now.steady.0),
             damaged_objects: self.damaged_objects,
             metadata_percent: self.fullness.usage().metadata_percent(),
-            metadata_bytes: if has_metadata { self.fullness.usage().metadata_bytes() } else { 0 },
+            metadata_bytes: self.fullness.usage().metadata_bytes(),
             metadata_repairs: damage.repaired,
             lost_index_blocks: damage.lost,
             read_errors: if is_level_4 { read_errors } else { 0 },

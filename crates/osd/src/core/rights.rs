@@ -60,13 +60,6 @@ pub(super) fn is_link_of_own_clone(rights: &Rights, request: &OpRequest) -> bool
     }
 }
 
-/// Returns whether a request creates a group of images or adds to one, which an OSD below level 3 could not serve.
-pub(super) fn forms_group(request: &OpRequest) -> bool {
-    request.ops.iter().any(|op| {
-        matches!(&op.kind, OpKind::Call { method, .. } if matches!(method.as_str(), "group_dir_add" | "image_group_add"))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,7 @@
 use super::Osd;
 use super::backlog::{Conditions, DUE_MAX, Next, RETRY_MS};
 use super::client::{Op, Remembered};
-use super::clones::{ClonePage, CloneSearch, CloneUse, has_index, move_entries};
+use super::clones::{ClonePage, CloneSearch, CloneUse, move_entries};
 use super::effect::Query;
 use super::event::QueryAnswer;
 use super::execute::Asked;
@@ -175,7 +175,6 @@ impl Osd {
             may_delete: pg.is_serving()
                 && group.stats.as_ref().is_some_and(|stats| is_due(stats.state, is_space_short)),
             lacks_objects: !pg.missing().is_empty(),
-            has_index: has_index(map),
             has_room: self.left().at_least.index > 0,
         })
     }

@@ -95,7 +95,7 @@ pub async fn create(new: NewOsd) -> Result<OsdId, CreateError> {
 }
 
 /// As [`create()`]. With a key, the store is encrypted, and protected as the cluster's policy says for a disk of the machine
-/// with this name. That needs level 3.
+/// with this name.
 ///
 /// # Errors
 /// As [`create()`].

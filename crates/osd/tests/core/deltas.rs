@@ -2,7 +2,7 @@
 
 use crate::core::world::{MS, World};
 use cairn_osd::core::Query;
-use cairn_types::{Level, ObjectId, OsdFlag, OsdId};
+use cairn_types::{ObjectId, OsdFlag, OsdId};
 use cairn_wire::op::OpKind;
 use cairn_wire::{Lane, Payload};
 
@@ -25,9 +25,8 @@ fn blocks_to_catch_up(world: &mut World, osd: OsdId, meanwhile: impl FnOnce(&mut
 }
 
 /// Objects with one new block after each snapshot, which [`AWAY`] has missed.
-fn with_history(level: Level, objects: u64, snapshots: u64) -> World {
+fn with_history(objects: u64, snapshots: u64) -> World {
     let mut world = World::new(objects, 3);
-    world.maps[0].levels.cluster = level;
     world.start_all();
     stop(&mut world, AWAY);
     for round in 0..=snapshots {
@@ -41,7 +40,7 @@ fn with_history(level: Level, objects: u64, snapshots: u64) -> World {
 #[test]
 fn each_block_is_written_once_and_not_read_again() {
     for (objects, is_backfill) in [(1, true), (10, true), (1, false), (10, false)] {
-        let mut world = with_history(Level::NEWEST, objects, 19);
+        let mut world = with_history(objects, 19);
         if is_backfill {
             world.replace_disk(AWAY);
         }
@@ -52,7 +51,7 @@ fn each_block_is_written_once_and_not_read_again() {
 
 #[test]
 fn a_head_that_a_client_waits_for_follows_its_clones() {
-    let mut world = with_history(Level::NEWEST, 10, 5);
+    let mut world = with_history(10, 5);
     let written = blocks_to_catch_up(&mut world, AWAY, |world| {
         while !world.map().is_up(AWAY) {
             world.run(MS);
@@ -62,13 +61,6 @@ fn a_head_that_a_client_waits_for_follows_its_clones() {
         }
     });
     assert_eq!(written, 10 * (BLOCKS + 5));
-}
-
-#[test]
-fn the_first_level_has_no_deltas() {
-    let mut world = with_history(Level::FIRST, 10, 2);
-    assert_eq!(blocks_to_catch_up(&mut world, AWAY, |_| {}), 10 * 3 * BLOCKS);
-    assert!(!world.queries.iter().any(|query| matches!(query, Query::Delta { .. })));
 }
 
 /// The OSD at this place of the acting set has an object's clone, and misses its head.
@@ -125,11 +117,9 @@ fn a_receiver_whose_clone_is_deleted_meanwhile_gets_all_data() {
 
 #[test]
 fn an_outdated_replica_gets_only_the_blocks_that_it_missed() {
-    for (level, snapshots, blocks) in
-        [(Level::NEWEST, 0, 2), (Level::NEWEST, 1, 2), (Level::NEWEST, 2, 2), (Level::FIRST, 0, 32)]
-    {
+    let blocks = 2;
+    for snapshots in 0..3 {
         let mut world = World::new(snapshots, 3);
-        world.maps[0].levels.cluster = level;
         world.start_all();
         let names: Vec<String> = (0..12).map(|n| format!("o{n}")).collect();
         names.iter().for_each(|name| drop(world.write(1, name, 0, &vec![1; 32 * BLOCK as usize])));

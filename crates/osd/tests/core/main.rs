@@ -822,7 +822,7 @@ fn old_maps_are_forgotten_with_the_monitors() {
 #[test]
 fn a_report_needs_no_higher_level_than_the_cluster_has() {
     use cairn_types::Level;
-    for level in [Level::FIRST, Level(2)] {
+    for level in [Level::RELEASED, Level::NEWEST] {
         let mut world = World::new(16, 3);
         world.maps[0].levels.cluster = level;
         world.start_all();
@@ -832,8 +832,20 @@ fn a_report_needs_no_higher_level_than_the_cluster_has() {
         let sent = cairn_wire::Frame::new(&report, Payload::none()).unwrap();
         let readable = cairn_wire::Frame::at(level, &report, Payload::none()).unwrap();
         assert!(sent.message_bytes() == readable.message_bytes(), "level {level}");
-        assert_eq!(report.0.stat.metadata_bytes > 0, level > Level::FIRST);
+        assert!(report.0.stat.metadata_bytes > 0);
     }
+}
+
+#[test]
+fn an_osd_boots_only_on_a_map_of_a_level_that_runs() {
+    let mut world = World::new(16, 3);
+    world.maps[0].levels.cluster = Level(2);
+    (0..3).for_each(|osd| world.start(OsdId(osd)));
+    let up = |world: &World| world.maps.last().unwrap().osds.values().filter(|osd| osd.up).count();
+    world.run(10 * SECOND);
+    assert_eq!(up(&world), 0);
+    world.change(|map| map.levels.cluster = Level::OLDEST_RUNNING);
+    assert!(world.run_until(10, |world| up(world) == 3));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Lanes and networks between OSDs.
 
 use crate::core::world::{Cable, MS, SECOND, World};
-use cairn_types::{Level, Network, OsdId, Unheard};
+use cairn_types::{Network, OsdId, Unheard};
 use cairn_wire::op::OpKind;
 use cairn_wire::{ErrorCode, Lane, Payload};
 
@@ -39,10 +39,9 @@ fn osds_that_hear_each_other_on_one_network_only_tell_which_one_is_lost() {
 }
 
 /// Two OSDs of three run, and then the cluster network between them breaks.
-fn broken(seed: u64, level: Level, cable: Cable) -> World {
+fn broken(seed: u64, cable: Cable) -> World {
     let mut world = World::new(seed, 3);
     world.has_public_network = true;
-    world.maps[0].levels.cluster = level;
     world.start_all();
     world.kill(OsdId(2), 0);
     assert!(world.run_until(1, |world| !world.map().is_up(OsdId(2))), "a dead process is noticed at once");
@@ -60,7 +59,7 @@ pub fn writes_within(world: &mut World, seconds: u64) -> bool {
 #[test]
 fn links_move_to_the_public_network_and_back_without_a_new_map() {
     for (seed, cable) in (0..6).zip([Cable::Cut, Cable::Refuses].into_iter().cycle()) {
-        let mut world = broken(seed, Level::NEWEST, cable);
+        let mut world = broken(seed, cable);
         let epoch = world.map().epoch;
         assert!(writes_within(&mut world, 2), "{seed}: {}", world.state());
         world.run(20 * SECOND);
@@ -73,19 +72,10 @@ fn links_move_to_the_public_network_and_back_without_a_new_map() {
     }
 }
 
-/// The canary of the test above: older OSDs take only pings at their public address.
-#[test]
-fn links_stay_on_the_cluster_network_until_the_level_rises() {
-    let mut world = broken(1, Level::FIRST, Cable::Cut);
-    assert!(!writes_within(&mut world, 15));
-    world.change(|map| map.levels.cluster = Level::NEWEST);
-    assert!(writes_within(&mut world, 15), "{}", world.state());
-}
-
 #[test]
 fn an_osd_starts_and_recovers_without_the_cluster_network() {
     for cable in [Cable::Cut, Cable::Refuses] {
-        let mut world = broken(2, Level::NEWEST, cable);
+        let mut world = broken(2, cable);
         assert!(writes_within(&mut world, 2));
         world.kill(OsdId(1), 0);
         world.start(OsdId(1));
@@ -97,7 +87,7 @@ fn an_osd_starts_and_recovers_without_the_cluster_network() {
 
 #[test]
 fn a_network_that_drops_data_is_tried_ever_more_rarely() {
-    let mut world = broken(3, Level::NEWEST, Cable::DropsData);
+    let mut world = broken(3, Cable::DropsData);
     for _ in 0..150 {
         assert!(writes_within(&mut world, 4), "{}", world.state());
         world.run(2 * SECOND);

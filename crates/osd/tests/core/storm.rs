@@ -140,7 +140,7 @@ fn storm(seed: u64) {
         world.config.pg.step_bytes = 1;
     }
     if seed.is_multiple_of(3) {
-        world.maps[0].levels.cluster = Level::FIRST;
+        world.maps[0].levels.cluster = Level::RELEASED;
     }
     world.start_all();
     // Objects with omap entries cannot be preserved for snapshots.

@@ -5,7 +5,7 @@ use crate::core::scrub::scrubbed;
 use crate::core::snapshots::spoil_attributes;
 use crate::core::world::{MS, SECOND, World};
 use crate::store::VISITS;
-use cairn_types::{Level, ObjectId, OsdId, SnapId};
+use cairn_types::{ObjectId, OsdId, SnapId};
 use cairn_wire::Payload;
 use cairn_wire::op::OpKind;
 
@@ -18,11 +18,10 @@ fn change(world: &mut World, prefix: &str, count: usize) {
     }
 }
 
-/// Clones of the first level that have outlived their newest snapshot. Returns the one that keeps them, and ten
+/// Stopped OSDs with clones that have outlived their newest snapshot. Returns the one that keeps them, and ten
 /// snapshots of another, empty image, which were taken between the two.
 fn with_old_clones(count: usize) -> (World, SnapId, Vec<SnapId>) {
     let mut world = World::new(1, 3);
-    world.maps[0].levels.cluster = Level::FIRST;
     world.start_all();
     change(&mut world, "o", count);
     let (kept, own) = (world.take_snapshot(), world.snaps.clone());
@@ -32,12 +31,26 @@ fn with_old_clones(count: usize) -> (World, SnapId, Vec<SnapId>) {
     change(&mut world, "o", count);
     world.remove_snapshot(newest);
     world.run(SECOND);
+    stop_without_index(&mut world);
     assert_eq!((world.clones(), world.clone_entries()), (3 * count, 0));
     (world, kept, empty)
 }
 
-fn raise_level(world: &mut World) {
-    world.change(|map| map.levels.cluster = Level::NEWEST);
+/// Leaves the stores as release 0.1.1 has, which had no clone index.
+fn stop_without_index(world: &mut World) {
+    (0..3).for_each(|osd| world.kill(OsdId(osd), 0));
+    for node in world.nodes.values_mut() {
+        for state in [&mut node.store.durable, &mut node.store.view] {
+            state.groups.values_mut().for_each(|group| group.index.clear());
+        }
+    }
+}
+
+/// Without room, the index is not built.
+fn start(world: &mut World, has_room: bool) {
+    world.is_index_full = !has_room;
+    (0..3).for_each(|osd| world.start(OsdId(osd)));
+    world.run(6 * SECOND);
 }
 
 fn settle(world: &mut World) {
@@ -57,7 +70,7 @@ fn visits_beside(count: usize) -> Vec<usize> {
         visits.push(VISITS.get());
     };
     let osds = [0, 1, 2].map(OsdId);
-    raise_level(&mut world);
+    start(&mut world, true);
     settle(&mut world);
     remove(&mut world, empty.pop());
     osds.iter().for_each(|osd| world.kill(*osd, 0));
@@ -89,9 +102,9 @@ fn a_removal_visits_no_other_clones() {
 
 #[test]
 fn a_stream_of_removals_does_not_starve_an_earlier_one() {
-    for level in Level::all() {
+    for has_room in [true, false] {
         let (mut world, kept, _) = with_old_clones(200);
-        world.change(|map| map.levels.cluster = level);
+        start(&mut world, has_room);
         world.remove_snapshot(kept);
         let mut removals = 0;
         while world.clones() > 0 {
@@ -107,10 +120,7 @@ fn a_stream_of_removals_does_not_starve_an_earlier_one() {
 #[test]
 fn a_store_without_space_for_the_index_deletes_clones() {
     let (mut world, kept, _) = with_old_clones(20);
-    world.is_index_full = true;
-    world.run(3 * SECOND);
-    raise_level(&mut world);
-    world.run(SECOND);
+    start(&mut world, false);
     assert_eq!(world.clone_entries(), 0);
     world.remove_snapshot(kept);
     assert!(world.run_until(10, |world| world.clones() == 0));
@@ -119,14 +129,17 @@ fn a_store_without_space_for_the_index_deletes_clones() {
 /// The log no longer has the clone's version, so only a scrub can repair it.
 #[test]
 fn a_clone_with_unreadable_attributes_is_deleted_after_its_repair() {
-    for level in Level::all() {
+    for has_room in [true, false] {
         let mut world = World::new(1, 3);
-        world.maps[0].levels.cluster = level;
         (world.config.pg.log_min_entries, world.config.pg.log_max_entries) = (4, 4);
         world.start_all();
         world.write(1, "a", 0, b"old");
         let clone = ObjectId { snap: world.take_snapshot(), ..world.object("a") };
         (0..20).for_each(|_| drop(world.write(1, "a", 0, b"new")));
+        if !has_room {
+            stop_without_index(&mut world);
+            start(&mut world, false);
+        }
         spoil_attributes(&mut world, &clone);
         world.remove_snapshot(clone.snap);
         world.run(6 * SECOND);

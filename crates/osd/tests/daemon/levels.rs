@@ -10,14 +10,15 @@ use cairn_wire::{ErrorCode, Frame, Kind, Lane, LaneSet, Message, Payload, Reques
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-/// Connects as a client that tells no build.
+/// Connects as a client of the last release.
 async fn connect(
     cluster: &Cluster,
     client: &Client,
 ) -> Result<(Endpoint, Connection, mpsc::Receiver<Delivery>), ConnectError> {
     let addr = cluster.osd_map(client).await.osds[&OsdId(0)].public.expect("an address").socket;
     let config = Config::new(cluster.identity("client.admin"), None);
-    let endpoint = Endpoint::bind(Config { incarnation: client.session(), build: None, ..config }).await;
+    let build = Some(cairn_types::Build { level: Level::RELEASED, ..cairn_net::own_build() });
+    let endpoint = Endpoint::bind(Config { incarnation: client.session(), build, ..config }).await;
     let (endpoint, (inbox, answers)) = (endpoint.expect("an endpoint"), mpsc::channel(1));
     let connection = endpoint
         .connect(addr, &Expect::Entity(OsdId(0).into()), LaneSet::CLIENT, Receive::Channel(inbox))

@@ -8,7 +8,7 @@ use crate::effect::Reply;
 use crate::info::PgInfo;
 use crate::interval::PgMap;
 use crate::state::State;
-use cairn_types::{Epoch, Level, OsdId};
+use cairn_types::{Epoch, OsdId};
 use std::collections::BTreeMap;
 
 pub(super) enum Loss {
@@ -29,8 +29,7 @@ impl Pg {
         let activated =
             infos.values().filter(|info| !info.is_incomplete()).map(|info| info.last_epoch_started);
         let started = activated.fold(self.info.history.last_epoch_started, Epoch::max);
-        // Below level 3 the map cannot say that a group is given up.
-        let is_checked = self.level >= Level(3) && !self.config.canary(Canary::ServeWithoutLostData);
+        let is_checked = !self.config.canary(Canary::ServeWithoutLostData);
         match lost_through(&self.past, started, map, infos)
             .filter(|_| is_checked && is_decided(&self.past, started, map, infos))
         {

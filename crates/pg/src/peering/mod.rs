@@ -404,7 +404,7 @@ impl Pg {
                 match room.checked_sub(item.undone_bytes()) {
                     Some(left) if keeps_undone => room = left,
                     Some(left) => {
-                        item.abandon(self.level);
+                        item.abandon();
                         room = left;
                     }
                     None => item.undone.clear(),
@@ -449,7 +449,7 @@ impl Pg {
             |(object, item): (&ObjectKey, &MissingItem)| item.may_be_redone().then(|| object.clone());
         let objects: Vec<ObjectKey> = self.missing.iter().filter_map(has_undone).collect();
         for object in objects {
-            self.missing.abandon_undone(&object, self.level);
+            self.missing.abandon_undone(&object);
             draft.missing.push((object.clone(), self.missing.get(&object).cloned()));
         }
     }

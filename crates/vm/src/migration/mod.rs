@@ -83,9 +83,6 @@ pub enum MoveError {
     /// The other machine cannot take the guest.
     #[error("the other machine cannot take it: {0}")]
     Refused(String),
-    /// Its processors are those of its machine.
-    #[error("the CPU model host migrates only at cluster level 3: run `cairn upgrade finish`")]
-    HostCpu,
     /// QEMU waits to write UEFI variables, and takes no commands.
     #[error("{0}; `cairn health` shows more")]
     Halted(cairn_ha::Halt),

@@ -8,7 +8,6 @@ use crate::qemu::command::Accelerator;
 use crate::qemu::qmp::{Qmp, QmpError, is_paused};
 use crate::run_dir::{RunDir, Start};
 use cairn_client::{Client, ClientOptions};
-use cairn_mon_api::hardware::CpuModel;
 use cairn_mon_api::{Query, Reading};
 use cairn_types::{EntityKind, EntityName};
 use serde_json::{Value, json};
@@ -54,12 +53,6 @@ pub(crate) async fn prepare_with(
     qmp: &Qmp,
     sizes: Sizes,
 ) -> Result<Sent, MoveError> {
-    // Older machines do not compare their processors.
-    if start.hardware.cpu == CpuModel::Host
-        && client.mon().osd_map().await?.levels.cluster < cairn_types::Level(3)
-    {
-        return Err(MoveError::HostCpu);
-    }
     let Reading::Vm(whole) = client.mon().read(Query::Vm(start.vm.clone())).await? else {
         return Err(MoveError::Over);
     };

@@ -298,7 +298,6 @@ impl Driver {
     /// Gives the disks up, and has QEMU send the rest of the guest.
     pub(super) fn hand_over(&mut self) {
         self.is_handed_over = true;
-        // Only a cluster of level 2 has guests that report a panic, so the other process knows this message.
         if self.observed.has_panicked
             && let Some(Departure { link: Some(link), .. }) = &self.departure
         {

@@ -4,7 +4,7 @@ use super::records::{self, NAMESPACE_SCHEDULES, POOL_SCHEDULES, Record, TASKS};
 use cairn_admin::session::OPERATION_TIMEOUT;
 use cairn_ceph::namespaces::{access, widest_access};
 use cairn_client::{Client, ObjectIo, Pool, image};
-use cairn_mgr::core::trash::{Command, Level, Refusal, Schedule, Task, is_purgeable, unknown_command};
+use cairn_mgr::core::trash::{Command, Level, Refusal, Schedule, Task, is_purgeable};
 use cairn_types::{Fsid, OsdMap, PoolAccess, PoolId, Rights};
 use cairn_wire::ErrorCode;
 use serde_json::{Map, Value, json};
@@ -26,9 +26,6 @@ pub async fn run(
     command: Command,
 ) -> Result<(String, Option<PoolId>), Refusal> {
     let map = client.refresh().await.map_err(failed)?;
-    if map.levels.cluster < cairn_types::Level(3) {
-        return Err(unknown_command("which needs level 3 for this: run `cairn upgrade finish`"));
-    }
     let revoked = || (ErrorCode::ACCES, format!("the key of {} is revoked", caller.name));
     let view = View { client, map: &map, rights: map.rights(&caller.name, &caller.key).ok_or_else(revoked)? };
     let (output, changed) = match command {

@@ -62,9 +62,8 @@ fn reads_keep_their_order_with_writes() {
 }
 
 #[test]
-fn level_pool_and_affinity_keep_reads_at_the_primary() {
-    let changes: [fn(&mut OsdMap, OsdId); 3] = [
-        |map, _| map.levels.cluster = Level::FIRST,
+fn pool_and_affinity_keep_reads_at_the_primary() {
+    let changes: [fn(&mut OsdMap, OsdId); 2] = [
         |map, _| map.pools.get_mut(&POOL).unwrap().primary_reads = true,
         |map, osd| map.osds.get_mut(&osd).unwrap().primary_affinity = Weight::ZERO,
     ];

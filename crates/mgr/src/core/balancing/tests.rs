@@ -35,7 +35,7 @@ impl Rig {
         };
         crush.add_simple_rule(&rule).unwrap();
         let mut map = OsdMap { crush: CrushBlob::new(1, binary::encode(&crush).unwrap()), ..osd_map() };
-        map.levels.cluster = Level(2);
+        map.levels.cluster = cairn_types::Level::RELEASED;
         map.pools.insert(PoolId(1), Pool::new("vms", 1, 4));
         let pg_state = PgState::ACTIVE | PgState::CLEAN;
         for seed in 0..4 {
@@ -75,7 +75,7 @@ impl Rig {
             for effect in handle(&mut self.mgr, self.ms, Event::Tick) {
                 match effect {
                     Effect::Digest(digest) => {
-                        let sizes = (self.map.levels.cluster >= Level(2)).then(|| vec![1000; pgs.len()]);
+                        let sizes = Some(vec![1000; pgs.len()]);
                         assert_eq!(digest.pg_bytes.get(&PoolId(1)), sizes.as_ref());
                         state = digest.balancer;
                     }
@@ -124,7 +124,6 @@ fn it_says_why_it_waits() {
         change(&mut rig);
         assert_eq!(rig.run(90), (why, vec![]));
     };
-    waits(|rig| rig.map.levels.cluster = Level(1), BalancerState::Unknown);
     waits(|rig| rig.pg_state = PgState::ACTIVE | PgState::DEGRADED, BalancerState::Degraded(4));
     waits(|rig| rig.pg_state = PgState::PEERING, BalancerState::Unreported);
     waits(

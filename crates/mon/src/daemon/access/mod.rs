@@ -18,18 +18,16 @@ use crate::service::Refusal;
 use crate::service::osd::OsdState;
 use crate::service::sessions::UNLOCK_ADVICE;
 use cairn_ceph::namespaces::{access, grants_of, is_tenant, shares_objects, widest_access};
-use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::ceph::{CephCommand, Service};
 use cairn_mon_api::keys::KeyCommand;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
-    OsdCommand, PgCommand, PoolCommand, PoolGrant, Query, Reading, Reply, Request, StopRisk, TaskCommand,
-    VmCommand, timing::LOCK_FENCE_MS,
+    OsdCommand, PgCommand, PoolCommand, PoolGrant, Query, Reading, Reply, Request, TaskCommand, VmCommand,
+    timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
-    EntityKind, EntityName, Fenced, HostName, KeyHash, Level, OsdId, OsdMap, PoolAccess, PoolId, Rights,
-    SessionId,
+    EntityKind, EntityName, Fenced, HostName, KeyHash, OsdId, OsdMap, PoolAccess, PoolId, Rights, SessionId,
 };
 use std::collections::BTreeMap;
 
@@ -314,7 +312,6 @@ fn is_writing_hypervisor(rights: &Rights) -> bool {
 pub(super) fn narrow(map: &OsdMap, rights: &Rights, call: &mut Call) {
     if let Call::Change { request: Request::Cluster(command), .. } = call
         && let ClusterCommand::Block { who: Fenced::Session(session), addr, for_ms: LOCK_FENCE_MS } = *command
-        && map.levels.cluster > Level::FIRST
         && is_writing_hypervisor(rights)
         && !may_fence(map, rights, session)
     {
@@ -339,11 +336,8 @@ pub(super) fn name_namespace(state: &OsdState, who: &EntityName, rights: &Rights
     };
 }
 
-/// Leaves out of a reading what its receiver may not see, or cannot decode at its level.
-pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
-    let older = |place: &mut Result<HostName, NoPlace>| {
-        *place = place.clone().or_else(NoPlace::last_resort).map_err(|why| why.at_first_level());
-    };
+/// Leaves out of a reading what its receiver may not see.
+pub(super) fn restrict(rights: &Rights, reading: &mut Reading) {
     if let Reading::Vm(whole) = reading
         && !rights.is_operator()
     {
@@ -373,19 +367,6 @@ pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
                 |command: &str| !matches!(command.split(' ').nth(1), Some("user" | "group" | "token"));
             log.entries.retain(|_, entry| is_shown(&entry.command));
             log.running.retain(|_, (_, report)| is_shown(&report.command));
-        }
-        Reading::VmWhatIf(plan) if level == Level::FIRST => {
-            plan.iter_mut().for_each(|(_, place)| older(place))
-        }
-        Reading::VmDestination(place) if level == Level::FIRST => older(place),
-        Reading::Vm(whole) if level == Level::FIRST => whole.vm.placement.lower_to_first_level(),
-        Reading::Vms(state) if level == Level::FIRST => {
-            for name in state.vms.clone().keys() {
-                state.vms.get_mut(name).into_iter().for_each(|vm| vm.placement.lower_to_first_level());
-            }
-        }
-        Reading::NodeStopChecks(checks) if level == Level::FIRST => {
-            checks.values_mut().for_each(|check| check.risks.retain(|risk| !matches!(risk, StopRisk::Vm(_))));
         }
         _ => {}
     }

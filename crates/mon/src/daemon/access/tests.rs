@@ -354,7 +354,7 @@ fn a_hypervisor_fences_others_on_condition_that_they_are_silent() {
         ("client.admin", "client.n1", 2, false),
     ] {
         let (mut map, mut asked) = (map(), Call::Change { once: None, request: fence(owner, LOCK_FENCE_MS) });
-        map.levels.cluster = Level(level);
+        map.levels.cluster = cairn_types::Level(level);
         narrow(&map, &map.auth[&name(who)].rights, &mut asked);
         let session = SessionId::new(5, &name(owner));
         let request = Request::Cluster(ClusterCommand::BlockSilent(LockOwner { session, addr: None }));
@@ -379,9 +379,9 @@ fn whoever_changes_something_writes_the_log_as_itself() {
 }
 
 #[test]
-fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
-    let given = |who, level, mut reading| {
-        restrict(&map().auth[&name(who)].rights, Level(level), &mut reading);
+fn a_reading_has_only_what_its_receiver_may_see() {
+    let given = |who, mut reading| {
+        restrict(&map().auth[&name(who)].rights, &mut reading);
         reading
     };
     let nodes = |all: &[(&str, Option<&str>, &str)]| {
@@ -404,43 +404,13 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
     };
     let signs = Some("127.0.0.1:1");
     assert_eq!(
-        given("client.hv1", 1, nodes(&[("n1", signs, "1"), ("n2", None, "1")])),
+        given("client.hv1", nodes(&[("n1", signs, "1"), ("n2", None, "1")])),
         nodes(&[("n1", signs, "")])
     );
     let image = |pool| cairn_mon_api::hardware::ImageId { pool: PoolId(pool), name: "a".into(), id: None };
     let images =
         |last| Reading::VmImages((1..=last).map(|pool| ("web".parse().unwrap(), image(pool))).collect());
-    assert_eq!(
-        (given("client.hv1", 2, images(3)), given("client.admin", 2, images(3))),
-        (images(2), images(3))
-    );
-    let plan = |why| Reading::VmWhatIf(vec![("web".parse().unwrap(), Err(why))]);
-    assert_eq!(
-        given("client.admin", 1, plan(NoPlace::Image((PoolId(1), "a".into())))),
-        plan(NoPlace::Pool(PoolId(1)))
-    );
-    let (mut vms, web) = (cairn_ha::State::default(), "web".parse::<cairn_ha::VmName>().unwrap());
-    let (create, now) =
-        (cairn_ha::Command::Create { vm: web.clone(), spec: Default::default() }, Timestamp(0));
-    vms.run(&create, &Default::default(), now).unwrap();
-    let lack = NoPlace::Feature(cairn_ha::Feature::new("QEMU"));
-    let placement = &mut vms.vms.get_mut(&web).unwrap().placement;
-    placement.waits_for = Some(NoPlace::Shutdown);
-    placement.timeline.push((now, cairn_ha::Moment::Waits(lack.clone())));
-    let whole = cairn_mon_api::WholeVm {
-        vm: vms.vms[&web].clone(),
-        hardware: cairn_mon_api::Hardware::new(1),
-        running: None,
-        tag_rules: Default::default(),
-    };
-    let check = cairn_mon_api::StopCheck { is_down: false, risks: vec![StopRisk::Vm("no place".into())] };
-    let checks = Reading::NodeStopChecks([("n1".to_owned(), check)].into());
-    let fits = |it: &Reading| {
-        Level::FIRST.scope(|| bincode::serde::encode_to_vec(it, bincode::config::standard())).is_ok()
-    };
-    for reading in [Reading::Vms(vms), Reading::Vm(whole.into()), plan(lack), checks] {
-        assert!(!fits(&reading) && fits(&given("client.admin", 1, reading)));
-    }
+    assert_eq!((given("client.hv1", images(3)), given("client.admin", images(3))), (images(2), images(3)));
 }
 
 #[test]

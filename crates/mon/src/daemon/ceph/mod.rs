@@ -14,7 +14,7 @@ use cairn_mon_api::ceph::CephCommand;
 use cairn_mon_api::{Answer, Call, DaemonNews, Query, Reading, Reply, Request};
 use cairn_msgr::Greeting;
 use cairn_net::{Carrier, Config, Endpoint, random_bytes};
-use cairn_types::{EntityName, Level, SessionId};
+use cairn_types::{EntityName, SessionId};
 use cairn_wire::handshake::RefusalCode;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -161,11 +161,9 @@ impl Shared {
 
     /// Has all monitors show in `ceph mon dump` whether this one listens on the usual port.
     async fn announce_port(&self, name: &EntityName, listens: bool) {
-        let is_news = self.view().is_some_and(|view| {
-            let osd = &view.services.osd;
-            osd.maps.current().levels.cluster >= Level(3)
-                && osd.announced.on_usual_port.contains(name.id()) != listens
-        });
+        let is_news = self
+            .view()
+            .is_some_and(|view| view.services.osd.announced.on_usual_port.contains(name.id()) != listens);
         if is_news {
             let request = Request::Ceph(CephCommand::UsualPort((name.id().to_owned(), listens)));
             self.call(Call::Change { once: None, request }).await;

@@ -3,7 +3,7 @@
 use super::{Command, Draft, OsdState, Refusal, Working};
 use cairn_mon_api::Reply;
 use cairn_mon_api::ceph::{CephCommand, Key};
-use cairn_types::{EntityKind, EntityName, Fenced, KeyHash, Level, OsdMap};
+use cairn_types::{EntityKind, EntityName, Fenced, KeyHash, OsdMap};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -19,16 +19,11 @@ pub struct Announced {
 
 impl Command<OsdState> for CephCommand {
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
-        if draft.base.level() == Level::FIRST {
-            return Err(Refusal::NeedsLevel { needed: Level(2), has: Level::FIRST });
-        }
         let next = &mut *draft.next;
         match self {
             // Rebuilt monitors may have only one of the two.
             CephCommand::Enable(_) if next.osd_map.ceph_since.and(next.ticket_secret).is_some() => {}
             CephCommand::Enable(secret) => {
-                // Older clients misread the object maps that librbd writes.
-                next.osd_map.levels.clients = next.osd_map.levels.clients.max(Level(2));
                 (next.osd_map.ceph_since, next.ticket_secret) = (Some(next.osd_map.epoch), Some(*secret));
             }
             CephCommand::Disable => (next.osd_map.ceph_since, next.ticket_secret) = (None, None),

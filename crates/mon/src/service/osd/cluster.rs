@@ -102,10 +102,6 @@ fn fence(draft: &mut Draft<'_>, who: &Fenced, addr: Option<IpAddr>, for_ms: u64)
     if !(1..=MAX_BLOCKLIST_MS).contains(&for_ms) {
         return Err(Refusal::BadDuration { found_ms: for_ms, most_ms: MAX_BLOCKLIST_MS });
     }
-    // Older OSDs would take it for the name of a host.
-    if who.subnet().is_some() && draft.base.level() == Level::FIRST {
-        return Err(Refusal::NeedsLevel { needed: Level(2), has: Level::FIRST });
-    }
     let (until, since) = (draft.now.plus_ms(for_ms), draft.base.version() + 1);
     let (blocklist, blocks) = (&mut draft.next.osd_map.blocklist, &mut draft.next.blocks);
     let known = blocklist.get(who).copied();

@@ -3,7 +3,7 @@
 use super::{Draft, Refusal, clip, crush};
 use cairn_crush::CrushMap;
 use cairn_mon_api::AuthList;
-use cairn_types::{Epoch, Level, OsdId, OsdInfo, OsdMap, PgId, Pool, PoolId};
+use cairn_types::{Epoch, OsdId, OsdInfo, OsdMap, PgId, Pool, PoolId};
 
 /// Bytes of a CRUSH map that take as long to read as examining one entry of another map.
 const CRUSH_BYTES_PER_ENTRY: usize = 4;
@@ -24,13 +24,6 @@ impl Draft<'_> {
         let done = edit(&mut map)?;
         crush::replace(&mut self.next.osd_map, &map)?;
         Ok(done)
-    }
-
-    /// Refuses splits, plans and edits while older daemons may run. Their OSDs would take a new group for an empty
-    /// one, and their monitors would not keep upmaps legal.
-    pub(super) fn need_placement_level(&self) -> Result<(), Refusal> {
-        let (needed, has) = (Level(2), self.base.level());
-        if has < needed { Err(Refusal::NeedsLevel { needed, has }) } else { Ok(()) }
     }
 
     /// The map as changed so far.

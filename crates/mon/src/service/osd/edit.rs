@@ -20,7 +20,6 @@ pub fn preview(before: &OsdMap, edit: &CrushEdit) -> Result<OsdMap, Refusal> {
 }
 
 pub(super) fn run(draft: &mut Draft<'_>, edit: &CrushEdit) -> Result<Reply, Refusal> {
-    draft.need_placement_level()?;
     if !draft.next.has_bug(PlacementCanary::AcceptsStaleCrush) {
         check_version(draft.map(), edit)?;
     }

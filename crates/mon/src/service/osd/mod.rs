@@ -5,7 +5,7 @@
 //! | state, changes, subscriptions | here |
 //! | access to the map while a request is carried out | `draft` |
 //! | OSDs: create, boot, out, in, down, destroy | `command` |
-//! | pools; names that they had | `pool`; `former_names` |
+//! | pools | `pool` |
 //! | ids of snapshots, and their owners | `snap_ids` |
 //! | `pg_temp`, `up_thru`; upmaps; `pg_num` and `pgp_num` | `pg`; `upmap`; `split` |
 //! | flags, ratios, blocklist | `cluster` |
@@ -27,7 +27,6 @@ pub mod crush;
 mod draft;
 pub mod edit;
 mod failure;
-mod former_names;
 mod health;
 mod history;
 mod loss;
@@ -50,7 +49,6 @@ pub use ceph::Announced;
 pub(super) use command::mark_down;
 pub use counts::OsdCounts;
 pub use failure::Verdict;
-pub use former_names::FormerName;
 pub use health::mixed_classes;
 pub use history::{HistoryPart, OsdMapHistory};
 pub use pool::{DEFAULT_SIZE, min_size_after, usual_min_size};
@@ -109,7 +107,7 @@ pub struct OsdState {
     pub records: SharedMap<OsdId, OsdRecord>,
     /// Durations of the entries in the blocklist.
     pub blocks: SharedMap<Fenced, Block>,
-    /// Names that pools had before a rename.
+    /// Only stored: see [`FormerName`].
     #[serde(default, with = "Since::<2>")]
     pub former_names: SharedMap<String, FormerName>,
     /// The secret from which the keys of cephx tickets are derived.
@@ -140,7 +138,6 @@ pub struct Working {
     trim_to: Option<Epoch>,
     /// Counts for the OSDs in `osd_map`, before the current command.
     counts: OsdCounts,
-    former_names: SharedMap<String, FormerName>,
     ticket_secret: Option<Key>,
     pub(super) cephx_keys: SharedMap<KeyHash, Key>,
     pub(super) namespace_grants: NamespaceGrants,
@@ -149,7 +146,22 @@ pub struct Working {
     pub(super) canary: Option<PlacementCanary>,
 }
 
+/// A name that a pool had. Nothing uses it, but releases up to 0.3.0 have stored it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FormerName {
+    pool: Option<PoolId>,
+    last_client: u64,
+}
+
 impl Working {
+    pub(in crate::service) fn pool_name(&self, id: PoolId) -> Result<String, Refusal> {
+        let gone = || Refusal::OfService {
+            code: cairn_wire::ErrorCode::NOENT,
+            why: format!("pool {id} was removed; `cairn pool ls` lists those that exist"),
+        };
+        self.osd_map.pools.get(&id).map(|pool| pool.name.clone()).ok_or_else(gone)
+    }
+
     /// The cluster's level after the requests so far.
     pub(super) fn level(&self) -> Level {
         self.osd_map.levels.cluster
@@ -226,7 +238,6 @@ impl Service for OsdState {
             osd_map,
             osd_records: self.records.clone(),
             blocks: self.blocks.clone(),
-            former_names: self.former_names.clone(),
             ticket_secret: self.ticket_secret,
             cephx_keys: self.cephx_keys.clone(),
             namespace_grants: self.namespace_grants.clone(),
@@ -297,7 +308,7 @@ impl Service for OsdState {
             map: is_new.then(|| before.diff(&map).into()),
             records: changes(&self.records, &next.osd_records),
             blocks: changes(&self.blocks, &next.blocks),
-            former_names: changes(&self.former_names, &next.former_names),
+            former_names: BTreeMap::new(),
             ticket_secret: (self.ticket_secret != next.ticket_secret).then_some(next.ticket_secret),
             cephx_keys: changes(&self.cephx_keys, &next.cephx_keys),
             namespace_grants: changes(&self.namespace_grants, &next.namespace_grants),

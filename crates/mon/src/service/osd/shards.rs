@@ -231,7 +231,7 @@ pub(super) fn place(draft: &mut Draft<'_>, room: Room<'_>) -> Result<Reply, Refu
     *draft.work += draft.next.osd_map.shards.len();
     let level = draft.map().levels.cluster;
     if draft.next.has_bug(PlacementCanary::ShardsIgnoreRooms) {
-        draft.next.osd_map.levels.cluster = Level(3);
+        draft.next.osd_map.levels.cluster = Level::RELEASED;
     }
     let room = if draft.next.has_bug(PlacementCanary::ShardsReserveNothing) {
         Room::of_fills(BTreeMap::new())

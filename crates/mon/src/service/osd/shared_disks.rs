@@ -5,7 +5,7 @@ use super::{Draft, OsdRecord, OsdState, Refusal};
 use crate::service::health::{View, add, count_of};
 use cairn_crush::layout::Layout;
 use cairn_mon_api::{Disk, LeaderCommand, Reply, Request, TreeNode};
-use cairn_types::{Health, HealthCode, HostName, Level, OsdId, Severity};
+use cairn_types::{Health, HealthCode, HostName, OsdId, Severity};
 
 fn disk_of(state: &OsdState, osd: OsdId) -> Option<&String> {
     state.records.get(&osd)?.disk.as_ref()
@@ -18,7 +18,7 @@ fn has_store(state: &OsdState, osd: OsdId) -> bool {
 /// The requests that record what a machine reports of its OSDs' disks.
 pub(super) fn news(state: &OsdState, topology: &Topology, host: &HostName, disks: &[Disk]) -> Vec<Request> {
     let mut requests = Vec::new();
-    for disk in disks.iter().filter(|_| state.maps.current().levels.cluster >= Level(3)) {
+    for disk in disks {
         // Cheap enclosures give all their disks one serial number.
         let is_unique = disks.iter().filter(|other| other.serial == disk.serial).count() == 1;
         let name = disk.serial.as_ref().filter(|_| is_unique).unwrap_or(&disk.path);

@@ -15,7 +15,6 @@ pub(super) fn raise_pg_num(
     pool: &mut Pool,
     pg_num: u32,
 ) -> Result<(), Refusal> {
-    draft.need_placement_level()?;
     let (have, forgets) = (pool.pg_num, draft.next.has_bug(PlacementCanary::UpmapNotInherited));
     let forgets_holders = draft.next.has_bug(PlacementCanary::HoldersNotInherited);
     let map = &mut draft.next.osd_map;
@@ -66,7 +65,6 @@ pub(super) fn raise_pgp_num(
     pool: &mut Pool,
     pgp_num: u32,
 ) -> Result<(), Refusal> {
-    draft.need_placement_level()?;
     let (have, pg_num) = (pool.pgp_num, pool.pg_num);
     if !(have..=pg_num).contains(&pgp_num) {
         let why = format!(

@@ -52,7 +52,6 @@ pub(super) fn check_new(draft: &mut Draft<'_>, pg: PgId) -> Result<Reply, Refusa
 
 /// Carries out a plan of the balancer.
 pub(super) fn apply_plan(draft: &mut Draft<'_>, plan: &UpmapPlan) -> Result<Reply, Refusal> {
-    draft.need_placement_level()?;
     if plan.sets.len() > MAX_PGS_PER_REQUEST {
         return Err(Refusal::TooMany { what: "groups in one request", limit: MAX_PGS_PER_REQUEST });
     }

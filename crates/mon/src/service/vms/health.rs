@@ -6,7 +6,7 @@ use crate::service::limits::MAX_DETAIL_LINES;
 use crate::service::stop::check_daemons;
 use cairn_ha::health::{self, Problem};
 use cairn_mon_api::StopRisk;
-use cairn_types::{Health, HealthCode, Level, Severity};
+use cairn_types::{Health, HealthCode, Severity};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,11 +58,8 @@ fn without_storage(view: View<'_>) -> Vec<Problem> {
     })
 }
 
-/// Returns the risks for VMs by machine. Level 1 cannot express them.
+/// Returns the risks for VMs by machine.
 pub fn stop_risks(view: View<'_>) -> BTreeMap<String, Vec<StopRisk>> {
-    if view.state.level() == Level::FIRST {
-        return BTreeMap::new();
-    }
     let state = &view.state.services.vms.ha;
     let mut all = health::stop_risks(state, view.machines);
     for (name, vm) in state.vms.iter().filter(|(_, vm)| vm.is_wanted()) {

@@ -6,7 +6,7 @@ use crate::service::{ClusterState, Refusal};
 use cairn_ha::{Machines, NoPlace, VmName};
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::{Dangling, Hardware, ImageCheck, NamedImage, VmMap, WhatIf};
-use cairn_types::{Health, HealthCode, HostName, Level, Severity};
+use cairn_types::{Health, HealthCode, HostName, Severity};
 
 pub(super) fn all(map: &VmMap) -> impl Iterator<Item = (&VmName, &ImageId)> {
     map.hardware.iter().flat_map(|(vm, next)| {
@@ -91,8 +91,6 @@ pub fn check_present(state: &ClusterState, vm: &VmName) -> Result<(), NoPlace> {
     let mut images = state.services.vms.hardware.get(vm).into_iter().flat_map(Hardware::images);
     match images.find(|image| is_missing(state, image)) {
         None => Ok(()),
-        // An older monitor may have to pass the answer on.
-        Some(image) if state.level() == Level::FIRST => Err(NoPlace::Pool(image.pool)),
         Some(image) => Err(NoPlace::Image((image.pool, image.name.clone()))),
     }
 }

@@ -207,11 +207,7 @@ impl Command<VmMap> for VmCommand {
                 draft.next.hardware.insert(vm.clone(), (**hardware).clone());
             }
             VmCommand::Set { vm, hardware, spec } => {
-                let hardware = match draft.next.hardware.get(vm) {
-                    Some(known) => pending::with_newer_fields(vm, known, hardware)?,
-                    None => (**hardware).clone(),
-                };
-                pending::set(draft, vm, &hardware, spec)?;
+                pending::set(draft, vm, hardware, spec)?;
             }
             VmCommand::Patch(patch) => {
                 let (hardware, spec) = patched(draft.next, patch)?;

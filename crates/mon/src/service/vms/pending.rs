@@ -6,8 +6,7 @@ use crate::service::Refusal;
 use crate::service::services::ServiceDraft;
 use cairn_ha::{Command, Incarnation, Phase, Spec, Vm, VmName};
 use cairn_mon_api::hardware::{Change, CpuModel, Disk, DiskKind};
-use cairn_mon_api::{Hardware, MovedDisk, Running, VmMap, VmPatch};
-use cairn_types::Level;
+use cairn_mon_api::{Hardware, MovedDisk, Running, VmMap};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeSet;
 
@@ -19,23 +18,6 @@ fn find(map: &VmMap, name: &VmName) -> Result<(Vm, Hardware), Refusal> {
 fn find_newest(map: &VmMap, name: &VmName, incarnation: Incarnation) -> Result<(Vm, Hardware), Refusal> {
     let found = Some(find(map, name)?).filter(|(vm, _)| vm.placement.incarnation == incarnation);
     found.ok_or_else(|| refused(cairn_ha::Refusal::Over { vm: name.clone(), incarnation }))
-}
-
-/// An older command writes hardware back without what it cannot read, such as the TPM.
-pub(super) fn with_newer_fields(
-    name: &VmName,
-    known: &Hardware,
-    written: &Hardware,
-) -> Result<Hardware, Refusal> {
-    let Some(read) = known.at_first_level().filter(|_| written.level() == Level::FIRST) else {
-        return Ok(written.clone());
-    };
-    let whole = |hardware: &Hardware| (images::with_ids_of(known, hardware), Spec::default());
-    let patch = VmPatch { vm: name.clone(), before: whole(&read), after: whole(written) };
-    patch.merge(whole(known)).map(|(hardware, _)| hardware).map_err(|field| Refusal::OfService {
-        code: ErrorCode::INVAL,
-        why: format!("this program is too old to change '{field}' of VM {name}; update cairn"),
-    })
 }
 
 pub(super) fn set(
@@ -52,14 +34,12 @@ pub(super) fn set(
     let set = Command::Set { vm: name.clone(), spec: spec_of(hardware, spec)? };
     map.ha.run(&set, &BTreeSet::new(), draft.now).map_err(refused)?;
     map.hardware.insert(name.clone(), images::with_ids_of(&known, hardware));
-    if draft.base.level() > Level::FIRST {
-        let hardware = map.running.get(name).map_or_else(|| known.settled(), |it| it.hardware.clone());
-        keep(
-            map,
-            name,
-            Running { incarnation: placement.incarnation, hardware, note: None, moved_percent: None },
-        );
-    }
+    let hardware = map.running.get(name).map_or_else(|| known.settled(), |it| it.hardware.clone());
+    keep(
+        map,
+        name,
+        Running { incarnation: placement.incarnation, hardware, note: None, moved_percent: None },
+    );
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use cairn_ha::limits::MAX_PROBED;
 use cairn_ha::manager::{Effect, Event, Manager, Storage};
 use cairn_ha::{Answer, Machines, Renewal, State, Status, Vm};
 use cairn_mon_api::{LeaderCommand, VmMap};
-use cairn_types::{Digest, HostName, Level, PgState, PoolId, Timestamp};
+use cairn_types::{Digest, HostName, PgState, PoolId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -36,7 +36,6 @@ pub struct Watch {
     is_behind: bool,
     /// The VMs as the manager saw them last: as stored, and with their needs.
     known: (VmMap, State),
-    level: Level,
     nodes: BTreeMap<HostName, bool>,
     pools_down: BTreeSet<PoolId>,
     storage: Storage,
@@ -201,10 +200,8 @@ impl Watch {
         let nodes = nodes.map(|(name, node)| (name.clone(), node.maintenance_since.is_some())).collect();
         let is_new = self.manager.is_none();
         let are_new = std::mem::replace(&mut self.nodes, nodes) != self.nodes;
-        let has_new_level = std::mem::replace(&mut self.level, state.level()) != self.level;
         if is_new {
             self.manager = Some(Manager::new(now, ha, self.nodes.clone()));
-            self.handle(now, Event::Level(self.level), due);
             self.handle(now, Event::Storage(self.storage.clone()), due);
             return self.handle(now, Event::PoolsDown(self.pools_down.clone()), due);
         }
@@ -212,9 +209,6 @@ impl Watch {
             self.handle(now, Event::Nodes(self.nodes.clone()), due);
         }
         self.handle(now, Event::Applied(ha), due);
-        if has_new_level {
-            self.handle(now, Event::Level(self.level), due);
-        }
     }
 
     fn handle(&mut self, now: Steady, event: Event, due: &mut Due) {

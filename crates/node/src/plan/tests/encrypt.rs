@@ -8,8 +8,7 @@ fn convert(allows_degraded: bool) -> impl Fn() -> Box<dyn Peek> {
 
 fn cluster(hosts: usize) -> Seen {
     let mut seen = super::cluster(hosts);
-    (seen.osd_map.levels.cluster, seen.digest.as_mut().unwrap().osdmap_epoch) =
-        (cairn_types::Level(3), Epoch(9));
+    seen.digest.as_mut().unwrap().osdmap_epoch = Epoch(9);
     // Only the first two are left to do.
     (2..hosts as i32)
         .for_each(|osd| _ = work(&mut seen, &"n1".parse().unwrap(), &Work::EncryptOsd(OsdId(osd))));

@@ -188,3 +188,22 @@ fn a_pool_without_a_spare_replica_is_named_before_any_restart() {
     assert_eq!(model.run(Upgrade::new(NEW, false, true), usize::MAX), [&CONTROL[..], &MACHINES].concat());
     assert_eq!(model.run_all(), [""; 0], "no OSD is left to restart");
 }
+
+#[test]
+fn nothing_restarts_while_the_cluster_or_a_client_has_a_retired_level() {
+    let first_step = |model: Model| {
+        let mut plan = Upgrade::new(NEW, false, false);
+        *plan.versions().expect("it needs them") = model.versions;
+        format!("{:?}", plan.next(&model.seen))
+    };
+    let mut unfinished = Model::new(Leave::Migrate);
+    unfinished.seen.osd_map.levels.cluster = Level(2);
+    let step = first_step(unfinished);
+    assert!(step.starts_with("Blocked") && step.contains("upgrade it to release 0.3.0 first"), "{step}");
+
+    let (mut with_old_vm, mut old) = (Model::new(Leave::Migrate), process("client.n1", "vm db", "0.2.0"));
+    old.build.level = Level(2);
+    with_old_vm.versions.processes.insert(old);
+    let step = first_step(with_old_vm);
+    assert!(step.starts_with("Blocked") && step.contains("VM db on n1 runs cairn 0.2.0"), "{step}");
+}

@@ -6,7 +6,7 @@ use super::{Connection, Peers, Shared, report};
 use crate::core::{Attempt, ConnId, Effect};
 use cairn_core::Steady;
 use cairn_mon_api::Evidence;
-use cairn_types::{EntityAddr, Level, Network, OsdId, OsdMap};
+use cairn_types::{EntityAddr, Network, OsdId, OsdMap};
 use cairn_wire::GoodbyeReason;
 use std::net::IpAddr;
 
@@ -20,9 +20,9 @@ const DOUBLINGS_MAX: u32 = 9;
 /// Time on the cluster network after which its failures are forgotten.
 const FORGOTTEN_MS: u64 = 600_000;
 
-/// The address at which an OSD takes links if its cluster network fails. Before level 2, it may take only pings there.
+/// The address at which an OSD takes links if its cluster network fails.
 pub(in crate::core) fn address(map: &OsdMap, osd: OsdId) -> Option<EntityAddr> {
-    let info = map.osds.get(&osd).filter(|_| map.levels.cluster >= Level(2))?;
+    let info = map.osds.get(&osd)?;
     let (public, cluster) = (info.public?, info.cluster?);
     (public.socket.ip() != cluster.socket.ip()).then_some(public)
 }

@@ -6,7 +6,7 @@ use crate::core::link::{Arrival, Connection};
 use crate::core::{ConnId, Durable, Effect, PeerMessage};
 use cairn_core::Steady;
 use cairn_pg::{Body, Message};
-use cairn_types::{Level, OsdId, OsdMap, PgId};
+use cairn_types::{OsdId, OsdMap, PgId};
 use cairn_wire::Lane;
 
 impl Peers {
@@ -21,9 +21,7 @@ impl Peers {
         map: &OsdMap,
         out: &mut Vec<Effect>,
     ) {
-        if let Body::RepOpReply { version } = message.body
-            && map.levels.cluster >= Level(3)
-        {
+        if let Body::RepOpReply { version } = message.body {
             return self.note_durable(to, Durable { pgid, epoch: message.epoch, version });
         }
         let Some(peer) = self.peer(now, to, map) else { return };

@@ -10,16 +10,13 @@ use cairn_pg::{
     PgTransaction, StoreChange,
 };
 use cairn_store::{RecordSize, shard_copy_bytes};
-use cairn_types::{Level, ObjectId, PgId, SnapId};
+use cairn_types::{ObjectId, PgId, SnapId};
 use cairn_wire::flat::{Flat, put_bytes, take_bytes};
 use cairn_wire::op::OBJECT_LEN_MAX;
 use cairn_wire::{RequestId, Segment};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::sync::Arc;
-
-/// Level that added the message.
-pub(super) const LEVEL: Level = Level(3);
 
 /// Bytes of a record that suffice for the names and attributes of a plain write.
 const HEAD_BYTES: usize = 1 << 10;

@@ -1,7 +1,7 @@
 //! A plain write: one range of an object that no snapshot needs as it is.
 
 use super::Declined;
-use super::header::{Inline, LEVEL, LoggedWrite, WriteHeader};
+use super::header::{Inline, LoggedWrite, WriteHeader};
 use crate::core::Durable;
 use crate::core::client::{Answer, Op, Remembered};
 use crate::core::credit::Price;
@@ -111,7 +111,7 @@ impl Osd {
     /// Orders and executes a write.
     #[inline]
     fn prepare_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<Prepared, Declined> {
-        if !self.may_take_short_path() || self.maps.current().is_none_or(|map| map.levels.cluster < LEVEL) {
+        if !self.may_take_short_path() {
             return Err(Declined::Off);
         }
         let (op, group) =
@@ -242,10 +242,7 @@ impl Osd {
 
     /// On each copy: goes on with a write that the store has made durable.
     pub(in crate::core) fn end_plain_write(&mut self, pgid: PgId, token: PersistToken) -> Option<()> {
-        (self.may_take_short_path()
-            && self.maps.current()?.levels.cluster >= LEVEL
-            && !self.trims.has_turn(pgid))
-        .then_some(())?;
+        (self.may_take_short_path() && !self.trims.has_turn(pgid)).then_some(())?;
         match self.groups.get_mut(&pgid)?.pg.end_plain_write(self.now, token)? {
             Stored::Reply(to, epoch, version) => {
                 self.peers.note_durable(to, Durable { pgid, epoch, version })

@@ -31,7 +31,7 @@ impl World {
             return;
         }
         let Some(pg) = node.pg.as_mut() else { return };
-        pg.set_level(if now < RAISED_AT { Level::FIRST } else { level });
+        pg.set_level(if now < RAISED_AT { Level::RELEASED } else { level });
         let mut effects = Vec::new();
         pg.handle(clock, event, &mut effects);
         let (checked, wakes_at) = (pg.check(), pg.next_wakeup());

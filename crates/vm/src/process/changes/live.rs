@@ -15,7 +15,6 @@ use cairn_ha::Note;
 use cairn_mon_api::hardware::Change;
 use cairn_mon_api::{Hardware, Request, Running, VmCommand};
 use cairn_mon_client::CallError;
-use cairn_types::Level;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -107,9 +106,7 @@ impl Live {
     async fn follow_monitors(&mut self) -> Result<(), ChangeError> {
         let (vm, incarnation) = (self.start.vm.clone(), self.start.incarnation);
         let mut whole = self.client.mon().vm(&vm).await?;
-        let has_level =
-            whole.running.is_some() || self.client.map().is_some_and(|map| map.levels.cluster > Level::FIRST);
-        if !has_level || whole.vm.placement.incarnation != incarnation {
+        if whole.vm.placement.incarnation != incarnation {
             return Ok(());
         }
         self.identify_disks(&whole.hardware);

@@ -5,7 +5,7 @@ use crate::service::limits::MAX_PG_NUM;
 use crate::service::osd::crush;
 use crate::service::osd::pool::pg_copies;
 use crate::service::timing::{MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
-use cairn_types::{Health, HealthCode, Level, OsdId, OsdInfo, OsdMap, Pool, PoolFlag, PoolId, Severity};
+use cairn_types::{Health, HealthCode, OsdId, OsdInfo, OsdMap, Pool, PoolFlag, PoolId, Severity};
 use std::collections::BTreeSet;
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
@@ -88,9 +88,7 @@ fn wanted_groups(map: &OsdMap, pool: &Pool) -> u64 {
 
 fn too_few_groups(map: &OsdMap, health: &mut Health) {
     // The autoscaler leaves a small pool few groups on purpose.
-    let is_scaled = |pool: &Pool| {
-        map.levels.cluster > Level::FIRST && pool.autoscale && !pool.flags.has(PoolFlag::NoPgChange)
-    };
+    let is_scaled = |pool: &Pool| pool.autoscale && !pool.flags.has(PoolFlag::NoPgChange);
     let few =
         |pool: &Pool| !is_scaled(pool) && u64::from(pool.pg_num) * TOO_FEW_FACTOR < wanted_groups(map, pool);
     let wanted = |pool: &Pool| wanted_groups(map, pool);

@@ -1,12 +1,12 @@
 //! The monitors and stores of one cluster.
 
-use crate::codec::{Reader, malformed, require};
-use crate::error::{Error, damaged};
-use crate::map::{OsdInfo, OsdMap, Pool};
-use crate::mon::State;
-use crate::pg::{Entry, Object, Pg, Replica, STATE_VERSION};
-use crate::store::format::{ObjectKey, pg_key};
-use crate::store::{Objects, Store};
+use crate::reader::codec::{Reader, malformed, require};
+use crate::reader::error::{Error, damaged};
+use crate::reader::map::{OsdInfo, OsdMap, Pool};
+use crate::reader::mon::State;
+use crate::reader::pg::{Entry, Object, Pg, Replica, STATE_VERSION};
+use crate::reader::store::format::{ObjectKey, pg_key};
+use crate::reader::store::{Objects, Store};
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io;

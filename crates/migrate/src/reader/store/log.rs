@@ -1,8 +1,8 @@
 //! The transactions that a store has committed since its last checkpoint.
 
 use super::format::{Head, Mutation, RecordHeader, Remap, Superblock};
-use crate::codec::{Reader, require};
-use crate::error::damaged;
+use crate::reader::codec::{Reader, require};
+use crate::reader::error::damaged;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;

@@ -4,9 +4,9 @@
 //! knows the version of every object that has all acknowledged writes: the one that it stores, or the one that its
 //! missing set asks for. Such a replica is *current*. Any replica that stores this version can supply the object.
 
-use crate::codec::{Reader, malformed, require};
-use crate::store::format::{BLOCK, HEAD, Head, ObjectKey, PG_KEY_LEN};
-use crate::store::{ObjectName, Objects};
+use crate::reader::codec::{Reader, malformed, require};
+use crate::reader::store::format::{BLOCK, HEAD, Head, ObjectKey, PG_KEY_LEN};
+use crate::reader::store::{ObjectName, Objects};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
@@ -253,7 +253,7 @@ fn read_version(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Omap;
+    use crate::reader::store::Omap;
 
     /// A store with at most one object, of three blocks. Its bytes are the counter of its version.
     struct One {

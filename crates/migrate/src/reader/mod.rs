@@ -1,8 +1,6 @@
-//! Internal to cairn's daemons and commands; not a library for other programs.
-//!
 //! Reads a stopped cluster of release 8da68bb: store format 1, OSD state 3, monitor state 2.
 //!
-//! No file is opened for writing. The crate shares no type with the rest of cairn, so that later formats cannot
+//! No file is opened for writing. This module shares no type with the rest of cairn, so that later formats cannot
 //! change what it reads. `docs/format` of that commit describes the bytes.
 //!
 //! | what | module |

@@ -1,6 +1,6 @@
 //! Little-endian fields. No decoder reserves memory by a length that it has read.
 
-use crate::error::damaged;
+use crate::reader::error::damaged;
 use std::io;
 
 pub fn malformed() -> io::Error {

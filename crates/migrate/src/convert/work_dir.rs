@@ -6,9 +6,9 @@
 //! | no cluster in that place, and `ready` | moves `ready` there |
 //! | the new cluster in that place | has nothing to do |
 
-use crate::local::legacy::Places;
-use crate::session::{block_on, now_ms};
+use crate::detect::Places;
 use anyhow::{Context, bail};
+use cairn_admin::session::{block_on, now_ms};
 use cairn_conf::Layout;
 use std::fs::{self, File, TryLockError};
 use std::io;

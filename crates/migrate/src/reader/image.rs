@@ -1,7 +1,7 @@
 //! The objects that describe an image.
 
-use crate::Object;
-use crate::codec::{Reader, text};
+use crate::reader::Object;
+use crate::reader::codec::{Reader, text};
 
 /// The object that lists the images of a pool.
 pub const DIRECTORY: &str = "rbd_directory";

@@ -12,11 +12,11 @@ fn no_mutant_of_a_seed_makes_a_decoder_panic() {
     for entry in std::fs::read_dir(seeds).unwrap() {
         let seed = std::fs::read(entry.unwrap().path()).unwrap();
         for at in 0..seed.len().min(PLACES) {
-            cairn_legacy::fuzzing::decode(&seed[..at]);
+            cairn_migrate::reader::fuzzing::decode(&seed[..at]);
             for (byte, len) in [(0, 1), (seed[at] ^ 1, 1), (0xff, 1), (0xff, 8)] {
                 let mut mutant = seed.clone();
                 mutant[at..seed.len().min(at + len)].fill(byte);
-                cairn_legacy::fuzzing::decode(&mutant);
+                cairn_migrate::reader::fuzzing::decode(&mutant);
             }
         }
         count += 1;

@@ -12,12 +12,12 @@ mod copy;
 mod survey;
 mod work_dir;
 
-use crate::local::legacy::{self, Places};
-use crate::local::{dir_option, start_command};
-use crate::session::block_on;
-use crate::text;
-use crate::text::counted;
+use crate::detect::{self, Places};
 use anyhow::{Context as _, bail};
+use cairn_admin::local::{dir_option, start_command};
+use cairn_admin::session::block_on;
+use cairn_admin::text;
+use cairn_admin::text::counted;
 use cairn_conf::{Layout, running};
 use cairn_node::{all_running, node_pid_file, up_pid_file};
 use serde_json::json;
@@ -42,7 +42,7 @@ pub fn run(dir: &Path, yes: bool) -> anyhow::Result<(String, serde_json::Value)>
     };
     if places.is_half_swapped() {
         if !yes {
-            bail!("the conversion of {name} was interrupted; complete it with `{}`", legacy::command(dir));
+            bail!("the conversion of {name} was interrupted; complete it with `{}`", detect::command(dir));
         }
         WorkDir::lock(&places)?.move_in()?;
         return say(format!("Completed the conversion of {name}."), None);
@@ -50,8 +50,8 @@ pub fn run(dir: &Path, yes: bool) -> anyhow::Result<(String, serde_json::Value)>
     if !layout.exists() {
         bail!("{name} has no cluster; name the directory that `cairn up` created, which has cairn.toml");
     }
-    if !legacy::is_legacy(&layout) {
-        if !legacy::is_legacy(&Layout::new(&places.kept)) {
+    if !detect::is_legacy(&layout) {
+        if !detect::is_legacy(&Layout::new(&places.kept)) {
             let start = start_command(&Layout::new(dir));
             bail!(
                 "{name} is not a cluster of release 8da68bb, so there is nothing to convert; start it with `{start}`"
@@ -80,7 +80,7 @@ pub fn run(dir: &Path, yes: bool) -> anyhow::Result<(String, serde_json::Value)>
         bail!(
             "nothing was changed; `{}` would copy {contents} into a new cluster, which needs {} of free space, and keep \
              the old one in {kept}",
-            legacy::command(dir),
+            detect::command(dir),
             text::size(survey.needed_bytes)
         );
     };
@@ -93,7 +93,7 @@ pub fn run(dir: &Path, yes: bool) -> anyhow::Result<(String, serde_json::Value)>
     block_on(build::build(&new, &old, &survey)).map_err(|error| {
         anyhow::anyhow!(
             "cannot convert {name}, which is unchanged: {}; see the logs in {}, then run this command again",
-            crate::sentence(&error),
+            cairn_admin::sentence(&error),
             new.log_dir().display()
         )
     })?;

@@ -2,8 +2,8 @@
 
 use super::format::{Head, SHARD_BLOCKS, Slot, shard};
 use super::region::Region;
-use crate::codec::{Reader, malformed, require};
-use crate::error::damaged;
+use crate::reader::codec::{Reader, malformed, require};
+use crate::reader::error::damaged;
 use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition};
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! The newest OSD map, from the checkpoints and Paxos logs of the monitors.
 
-use crate::codec::{Reader, malformed, require};
-use crate::error::damaged;
-use crate::map::{Increment, OsdMap, Pool, skip_addr};
+use crate::reader::codec::{Reader, malformed, require};
+use crate::reader::error::damaged;
+use crate::reader::map::{Increment, OsdMap, Pool, skip_addr};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};

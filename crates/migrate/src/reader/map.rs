@@ -1,6 +1,6 @@
 //! The OSD map and its increments. Only pools and OSDs are kept.
 
-use crate::codec::{Reader, malformed};
+use crate::reader::codec::{Reader, malformed};
 use std::collections::BTreeMap;
 use std::io;
 

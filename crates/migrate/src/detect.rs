@@ -1,6 +1,7 @@
 //! Directories of release 8da68bb, which only `cairn upgrade --from-dir DIR` reads.
 
 use anyhow::{Context, bail};
+use cairn_admin::local::open_any_release;
 use cairn_conf::{DaemonConf, Layout, Role};
 use cairn_types::ShellWord;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,7 @@ impl Places {
 /// Whether the directory has a cluster of 8da68bb. The monitors decide, or the stores if no monitor is readable.
 pub fn is_legacy(layout: &Layout) -> bool {
     has_old_monitor(layout).unwrap_or_else(|| {
-        roles(layout).any(|role| matches!(role, Role::Osd(osd) if cairn_legacy::is_old_store(&osd.store)))
+        roles(layout).any(|role| matches!(role, Role::Osd(osd) if crate::reader::is_old_store(&osd.store)))
     })
 }
 
@@ -58,7 +59,7 @@ fn roles(layout: &Layout) -> impl Iterator<Item = Role> {
 /// `None` if no monitor is readable.
 fn has_old_monitor(layout: &Layout) -> Option<bool> {
     roles(layout).find_map(|role| match role {
-        Role::Mon(mon) => cairn_legacy::is_old_monitor(&mon.data),
+        Role::Mon(mon) => crate::reader::is_old_monitor(&mon.data),
         _ => None,
     })
 }
@@ -91,4 +92,10 @@ pub fn refuse(layout: &Layout) -> anyhow::Result<()> {
         bail!("the conversion of {dir} was interrupted; complete it with `{command}`");
     }
     Ok(())
+}
+
+/// Like [`open_any_release`], for a cluster that is to run.
+pub fn open(dir: &Path) -> anyhow::Result<Layout> {
+    refuse(&Layout::new(dir))?;
+    open_any_release(dir)
 }

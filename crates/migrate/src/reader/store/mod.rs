@@ -7,7 +7,7 @@ mod region;
 
 pub use format::ObjectName;
 
-use crate::error::damaged;
+use crate::reader::error::damaged;
 use format::{BLOCK, Head, Remap, SECTOR, Slot, Superblock};
 use index::Index;
 use log::Changes;

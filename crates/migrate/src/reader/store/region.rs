@@ -2,8 +2,8 @@
 //! repairs or closes the database stays in memory.
 
 use super::format::{BLOCK, SECTOR};
-use crate::codec::Reader;
-use crate::error::damaged;
+use crate::reader::codec::Reader;
+use crate::reader::error::damaged;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;

@@ -1,6 +1,6 @@
 //! Decoders of store format 1.
 
-use crate::codec::{Reader, malformed, require, text};
+use crate::reader::codec::{Reader, malformed, require, text};
 use std::fmt;
 use std::io;
 

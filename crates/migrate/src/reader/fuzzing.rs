@@ -1,12 +1,12 @@
 //! The body of the fuzz target `legacy_format`.
 
-use crate::codec::Reader;
-use crate::image::{self, Header};
-use crate::map::Increment;
-use crate::mon::{Log, State};
-use crate::pg::{Info, Object, missing};
-use crate::store::format::{Head, ObjectKey, PG_KEY_LEN, RecordHeader, Superblock, shard};
-use crate::store::log::Changes;
+use crate::reader::codec::Reader;
+use crate::reader::image::{self, Header};
+use crate::reader::map::Increment;
+use crate::reader::mon::{Log, State};
+use crate::reader::pg::{Info, Object, missing};
+use crate::reader::store::format::{Head, ObjectKey, PG_KEY_LEN, RecordHeader, Superblock, shard};
+use crate::reader::store::log::Changes;
 
 /// Gives the bytes to every decoder, below the checksums that would reject them.
 ///

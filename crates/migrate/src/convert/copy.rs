@@ -3,13 +3,13 @@
 //! Images are created anew, not copied as objects. So they get an object map, and no lock of a dead client.
 
 use super::survey::{Fate, OldImage, PoolSurvey};
-use crate::progress::Progress;
+use crate::reader::image::HEADER_PREFIX;
+use crate::reader::{Entry, Object, ObjectName, PoolReader};
 use anyhow::Context;
 use bytes::Bytes;
+use cairn_admin::progress::Progress;
 use cairn_client::Pool;
 use cairn_client::image::{self, CHUNK_LEN, CreateOptions, Image, LockPolicy, OpenMode, data_ranges};
-use cairn_legacy::image::HEADER_PREFIX;
-use cairn_legacy::{Entry, Object, ObjectName, PoolReader};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OPS_MAX, OpKind};
 use cairn_wire::{Payload, Segment};
 use futures_util::{StreamExt, TryStreamExt, stream};
