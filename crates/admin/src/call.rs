@@ -218,7 +218,8 @@ pub(crate) fn schema(parser: &Command) -> RefOr<Schema> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actions::{image, notify, peer, pool, transfer, user, vm_create};
+    use crate::actions::{image, notify, peer, pool, transfer, user};
+    use crate::vm::actions::create;
     use serde_json::json;
 
     fn of_json<A: Action>(fields: &Value) -> String {
@@ -251,7 +252,7 @@ mod tests {
         assert!(!of_json::<user::Passwd>(&json!({"name": "a", "password": "hunter2"})).contains("hunter2"));
         let url = "http://a:hunter2@localhost/disk?key=hunter2";
         assert!(!of_line::<transfer::Import>(&format!("{url} vms/a")).contains("hunter2"));
-        assert!(!of_line::<vm_create::Create>(&format!("a --from {url}")).contains("hunter2"));
+        assert!(!of_line::<create::Create>(&format!("a --from {url}")).contains("hunter2"));
     }
 
     #[test]
@@ -265,7 +266,7 @@ mod tests {
 
     #[test]
     fn fields_have_their_real_types_and_still_take_text() {
-        let described = json!(schema(&parser::<vm_create::Create>()));
+        let described = json!(schema(&parser::<create::Create>()));
         for (field, kind) in [
             ("name", json!("string")),
             ("cpus", json!("integer")),
@@ -288,7 +289,7 @@ mod tests {
             // A file of the server.
             (json!({"name": "a", "kernel": "vmlinuz"}), "unknown field 'kernel'"),
         ] {
-            let said = of_json::<vm_create::Create>(&fields);
+            let said = of_json::<create::Create>(&fields);
             assert!(said.contains(why), "{fields}: {said}");
         }
     }

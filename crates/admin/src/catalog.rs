@@ -1,16 +1,12 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crash,
-    crush, encryption, image, loss, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule,
-    snap, transfer, trash, unfound, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror,
-    vm_schedule, vm_settings, vm_snap,
-};
-use crate::actions::{
-    backup_job, firewall, network, node_check, power, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest,
-    vm_import, vm_net, vm_rename,
+    auth, backup, backup_job, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config,
+    crash, crush, encryption, firewall, image, loss, mirror, mon, network, node, node_check, notify, osd,
+    osd_disk, peer, pg, pool, power, rule, schedule, snap, transfer, trash, unfound, upgrade, user,
 };
 use crate::call::{parser, schema};
+use crate::vm::actions as vm;
 use crate::{Action, Admin, Call, Refused};
 use futures_util::future::LocalBoxFuture;
 use serde_json::Value;
@@ -75,7 +71,9 @@ impl Entry {
 }
 
 macro_rules! entries {
-    ($($module:ident: $($Action:ident),+;)*) => { &[$($(Entry::of::<$module::$Action>(),)+)*] };
+    ($($module:path: $($Action:ident),+;)*) => {
+        &[$($({ use $module as module; Entry::of::<module::$Action>() },)+)*]
+    };
 }
 
 /// Every action of this library.
@@ -118,20 +116,20 @@ pub static ALL: &[Entry] = entries! {
     upgrade: Finish, RequireClients;
     user: Create, Set, Passwd, RotateSessionKey, Remove, CreateGroup, SetGroup, RemoveGroup, CreateToken,
         RemoveToken, SetProvider, RemoveProvider;
-    vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
-    vm_bulk: Bulk;
-    vm_cd: Insert, Eject;
-    vm_clone: CloneVm, Template;
-    vm_container: ImportKernel;
-    vm_create: Create;
-    vm_disk: Add, Resize, Set, Detach;
-    vm_disk_move: Move;
-    vm_guest: ShowUserData;
-    vm_import: Import;
-    vm_mirror: Promote, Demote;
-    vm_net: Add, Set, Remove;
-    vm_rename: Rename;
-    vm_schedule: Add, Set, Run, Remove;
-    vm_settings: Set;
-    vm_snap: Create, Remove, Rollback;
+    vm::lifecycle: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
+    vm::bulk: Bulk;
+    vm::cd: Insert, Eject;
+    vm::clone: CloneVm, Template;
+    vm::container: ImportKernel;
+    vm::create: Create;
+    vm::disk: Add, Resize, Set, Detach;
+    vm::disk_move: Move;
+    vm::guest: ShowUserData;
+    vm::import: Import;
+    vm::mirror: Promote, Demote;
+    vm::net: Add, Set, Remove;
+    vm::rename: Rename;
+    vm::schedule: Add, Set, Run, Remove;
+    vm::settings: Set;
+    vm::snapshot: Create, Remove, Rollback;
 };

@@ -2,7 +2,7 @@
 
 use crate::cmd::{Context, act};
 use cairn_admin::Call;
-use cairn_admin::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
+use cairn_admin::vm::actions::{cd, disk, disk_move, net, rename};
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -15,29 +15,29 @@ pub enum Command {
     /// Manage the network cards of a VM
     #[command(subcommand)]
     Net(Net),
-    Rename(Call<vm_rename::Rename>),
+    Rename(Call<rename::Rename>),
 }
 
 #[derive(clap::Subcommand)]
 pub enum Disk {
-    Add(Call<vm_disk::Add>),
-    Resize(Call<vm_disk::Resize>),
-    Set(Call<vm_disk::Set>),
-    Move(Call<vm_disk_move::Move>),
-    Detach(Call<vm_disk::Detach>),
+    Add(Call<disk::Add>),
+    Resize(Call<disk::Resize>),
+    Set(Call<disk::Set>),
+    Move(Call<disk_move::Move>),
+    Detach(Call<disk::Detach>),
 }
 
 #[derive(clap::Subcommand)]
 pub enum Cd {
-    Insert(Call<vm_cd::Insert>),
-    Eject(Call<vm_cd::Eject>),
+    Insert(Call<cd::Insert>),
+    Eject(Call<cd::Eject>),
 }
 
 #[derive(clap::Subcommand)]
 pub enum Net {
-    Add(Call<vm_net::Add>),
-    Set(Call<vm_net::Set>),
-    Rm(Call<vm_net::Remove>),
+    Add(Call<net::Add>),
+    Set(Call<net::Set>),
+    Rm(Call<net::Remove>),
 }
 
 pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {

@@ -10,14 +10,14 @@ mod whole;
 use super::Context;
 use crate::cmd::act;
 use cairn_admin::Call;
-use cairn_admin::actions::{vm, vm_bulk, vm_container, vm_create, vm_guest, vm_import, vm_settings};
+use cairn_admin::vm::actions::{bulk, container, create, guest, import, lifecycle, settings};
 use cairn_mon_api::history::Subject;
 
 /// Subcommands of `cairn vm`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    Create(Box<Call<vm_create::Create>>),
-    Import(Call<vm_import::Import>),
+    Create(Box<Call<create::Create>>),
+    Import(Call<import::Import>),
     /// List the VMs
     Ls(show::Filter),
     /// List the load of the running VMs, the busiest first
@@ -31,20 +31,20 @@ pub enum Command {
     Show(show::One),
     /// Show what happened when a VM was last started or interrupted
     Why(show::One),
-    Start(Call<vm::Start>),
-    Shutdown(Call<vm::Shutdown>),
-    Stop(Call<vm::Stop>),
-    Reset(Call<vm::Reset>),
-    Pause(Call<vm::Pause>),
-    Resume(Call<vm::Resume>),
-    Migrate(Call<vm::Migrate>),
-    Bulk(Call<vm_bulk::Bulk>),
-    UserData(Call<vm_guest::ShowUserData>),
+    Start(Call<lifecycle::Start>),
+    Shutdown(Call<lifecycle::Shutdown>),
+    Stop(Call<lifecycle::Stop>),
+    Reset(Call<lifecycle::Reset>),
+    Pause(Call<lifecycle::Pause>),
+    Resume(Call<lifecycle::Resume>),
+    Migrate(Call<lifecycle::Migrate>),
+    Bulk(Call<bulk::Bulk>),
+    UserData(Call<guest::ShowUserData>),
     Console(console::Args),
-    Set(Box<Call<vm_settings::Set>>),
+    Set(Box<Call<settings::Set>>),
     #[command(flatten)]
     Change(change::Command),
-    Rm(Call<vm::Remove>),
+    Rm(Call<lifecycle::Remove>),
     #[command(flatten)]
     Whole(whole::Command),
     /// Manage the kernels of containers
@@ -57,7 +57,7 @@ pub enum Command {
 /// Subcommands of `cairn vm kernel`.
 #[derive(clap::Subcommand)]
 pub enum KernelCommand {
-    Import(Call<vm_container::ImportKernel>),
+    Import(Call<container::ImportKernel>),
 }
 
 /// Runs a subcommand of `cairn vm`.

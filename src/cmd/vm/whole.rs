@@ -4,8 +4,8 @@ use crate::cmd::output::columns;
 use crate::cmd::pool_client::client;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, act, print, print_json, text};
-use cairn_admin::actions::{vm_clone, vm_mirror, vm_schedule, vm_snap};
 use cairn_admin::document::vm_snapshots;
+use cairn_admin::vm::actions::{clone, mirror, schedule, snapshot};
 use cairn_admin::{Call, dependants};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
@@ -15,38 +15,38 @@ pub enum Command {
     /// Manage the snapshots of a VM
     #[command(subcommand)]
     Snap(Snap),
-    Clone(Call<vm_clone::CloneVm>),
-    Template(Call<vm_clone::Template>),
+    Clone(Call<clone::CloneVm>),
+    Template(Call<clone::Template>),
     /// Manage scheduled snapshots, backups and mirroring of VMs
     #[command(subcommand)]
     Schedule(Schedule),
     /// Show the mirrors of other clusters' VMs
     #[command(subcommand)]
     Mirror(Mirror),
-    Promote(Call<vm_mirror::Promote>),
-    Demote(Call<vm_mirror::Demote>),
+    Promote(Call<mirror::Promote>),
+    Demote(Call<mirror::Demote>),
 }
 
 #[derive(clap::Subcommand)]
 pub enum Snap {
-    Create(Call<vm_snap::Create>),
+    Create(Call<snapshot::Create>),
     /// List the snapshots of a VM, oldest first
     Ls {
         /// Name of the VM
         name: VmName,
     },
-    Rm(Call<vm_snap::Remove>),
-    Rollback(Call<vm_snap::Rollback>),
+    Rm(Call<snapshot::Remove>),
+    Rollback(Call<snapshot::Rollback>),
 }
 
 #[derive(clap::Subcommand)]
 pub enum Schedule {
-    Add(Call<vm_schedule::Add>),
-    Set(Call<vm_schedule::Set>),
+    Add(Call<schedule::Add>),
+    Set(Call<schedule::Set>),
     /// List the schedules of VMs with their results
     Ls,
-    Run(Call<vm_schedule::Run>),
-    Rm(Call<vm_schedule::Remove>),
+    Run(Call<schedule::Run>),
+    Rm(Call<schedule::Remove>),
 }
 
 #[derive(clap::Subcommand)]

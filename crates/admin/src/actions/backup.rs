@@ -1,8 +1,8 @@
 //! Makes, verifies and removes backups of VMs.
 
 use super::prelude::*;
-use super::vm_snap::consistency;
 use crate::vm::Subject;
+use crate::vm::actions::snapshot::consistency;
 use crate::vm::backup::{Made, Options};
 use crate::vm::snapshots::parse_note;
 use crate::vm::targets::{self, Place, Selection};

@@ -1,8 +1,8 @@
 //! Backup jobs: a schedule for all VMs, or for those with a tag.
 
 use super::prelude::*;
-use super::vm_schedule::{Timing, require_series};
 use crate::dependants::schedules;
+use crate::vm::actions::schedule::{Timing, require_series};
 use crate::vm::targets;
 use cairn_mon_api::Query;
 use cairn_mon_api::hardware::parse_tag;

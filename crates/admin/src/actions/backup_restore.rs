@@ -1,8 +1,8 @@
 //! Chooses the backup that is restored.
 
 use super::prelude::*;
-use super::vm::Placed;
-use super::vm_snap::conclude;
+use crate::vm::actions::lifecycle::Placed;
+use crate::vm::actions::snapshot::conclude;
 use crate::vm::restore::Restoring;
 use crate::vm::targets::{Place, Selection};
 use cairn_backup::{BackupId, Manifest};

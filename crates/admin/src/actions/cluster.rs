@@ -1,8 +1,8 @@
 //! Prepares the whole cluster for being switched off.
 
 use super::prelude::*;
-use super::vm::{ask, timeout_s};
-use super::vm_wait::until_all_stop;
+use crate::vm::actions::lifecycle::{ask, timeout_s};
+use crate::vm::actions::wait::until_all_stop;
 use cairn_ha::{Command, VmName};
 
 outputs! {

@@ -1,8 +1,8 @@
 //! The firewall rules of VMs and tags.
 
 use super::prelude::*;
-use super::vm_change::edit;
 use crate::document::firewall::{FirewallRule, of_list};
+use crate::vm::actions::change::edit;
 use crate::{sentence, task};
 use cairn_ha::{Phase, VmName};
 use cairn_mon_api::firewall::{
@@ -204,7 +204,7 @@ async fn tell(admin: &Admin, name: &VmName) -> anyhow::Result<()> {
 }
 
 /// Gives a running guest the firewall that follows from a change of its tags or addresses.
-pub(super) async fn follow_edit(admin: &Admin, name: &VmName, before: &WholeVm, after: &Hardware) {
+pub(crate) async fn follow_edit(admin: &Admin, name: &VmName, before: &WholeVm, after: &Hardware) {
     let filter = |it: &Hardware| {
         let addresses = it.guest.init.as_ref().map(|init| init.addresses.clone());
         it.firewall.filters_sources().then(|| (it.firewall.sources.clone(), addresses.unwrap_or_default()))

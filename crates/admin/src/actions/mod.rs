@@ -1,4 +1,4 @@
-//! The actions, with one module for each subject.
+//! The actions, with one module for each subject. Those for VMs are in [`crate::vm::actions`].
 
 pub mod auth;
 pub mod backup;
@@ -37,37 +37,15 @@ pub mod power;
 pub mod rule;
 pub mod schedule;
 pub mod snap;
-mod target;
+pub(crate) mod target;
 pub mod transfer;
 pub mod trash;
 pub mod unfound;
 pub mod upgrade;
 pub mod user;
-pub mod vm;
-pub mod vm_bulk;
-pub mod vm_cd;
-pub mod vm_change;
-pub mod vm_clone;
-pub mod vm_container;
-pub mod vm_create;
-mod vm_defaults;
-pub mod vm_disk;
-pub mod vm_disk_move;
-pub mod vm_guest;
-mod vm_images;
-pub mod vm_import;
-pub mod vm_mirror;
-mod vm_move_others;
-pub mod vm_net;
-pub mod vm_rename;
-pub mod vm_schedule;
-pub mod vm_settings;
-pub mod vm_snap;
-mod vm_tpm;
-mod vm_wait;
 
 /// What every module of actions uses.
-mod prelude {
+pub(crate) mod prelude {
     pub(crate) use super::{Named, Removed};
     pub(crate) use crate::action::{Outcome, done, outputs};
     pub(crate) use crate::error::{invalid, missing};

@@ -2,8 +2,8 @@
 
 use super::outage::refuse_during_reboot;
 use super::prelude::*;
-use super::vm_wait::wait_for_vms;
 use crate::document::machines::machines;
+use crate::vm::actions::wait::wait_for_vms;
 use crate::{job, task};
 use cairn_mon_api::{BLINK_MAX_S, NodeCommand, TaskCommand, TaskId, Work};
 use cairn_node::plan::{DownOsds, RemoveNode, RestartNode};
@@ -26,12 +26,12 @@ outputs! {
 }
 
 /// Gives a machine a task for the current action.
-pub(super) async fn begin(admin: &Admin, node: &HostName, work: Work) -> anyhow::Result<TaskId> {
+pub(crate) async fn begin(admin: &Admin, node: &HostName, work: Work) -> anyhow::Result<TaskId> {
     task::create(&admin.session, node, work, admin.command()).await
 }
 
 /// Has a machine's agent carry out a job, since the API's own process may be restarted. Returns the task if it goes on.
-pub(super) async fn job_on(admin: &Admin, node: &HostName, work: Work) -> anyhow::Result<Option<u64>> {
+pub(crate) async fn job_on(admin: &Admin, node: &HostName, work: Work) -> anyhow::Result<Option<u64>> {
     let task = begin(admin, node, work).await?;
     if admin.waits() { task::wait(&admin.session, task).await.map(|_| None) } else { Ok(Some(task.0)) }
 }

@@ -1,11 +1,11 @@
 //! Tries what VMs need on each machine, with a guest that consists of one boot sector.
 
 use super::prelude::*;
-use super::vm::{ask, start};
-use super::vm_defaults::{new_hardware, reports};
-use super::vm_wait::{destination, until_it_has_moved, until_it_stops};
 use crate::sentence;
 use crate::vm::Found;
+use crate::vm::actions::defaults::{new_hardware, reports};
+use crate::vm::actions::lifecycle::{ask, start};
+use crate::vm::actions::wait::{destination, until_it_has_moved, until_it_stops};
 use crate::vm::copies::NewImages;
 use cairn_client::image::{self, OpenMode, Piece};
 use cairn_ha::{Command, Processor, Restart, Rule, Spec, VmName};
@@ -69,7 +69,7 @@ impl Trial<'_> {
         let mut hardware =
             Hardware { memory_mib: MEMORY_MIB_MIN, notes: NOTES.to_owned(), ..new_hardware(admin).await? };
         hardware.tags.insert(cairn_mon_api::vm_schedules::NO_BACKUP.to_owned());
-        super::vm_change::check(&hardware, admin.mon().osd_map().await?.levels.cluster)?;
+        crate::vm::actions::change::check(&hardware, admin.mon().osd_map().await?.levels.cluster)?;
         let sector = [PROGRAM, &vec![0; 510 - PROGRAM.len()], &[0x55, 0xaa]].concat();
         let mut images = NewImages::new(*admin);
         let stored = images.store(&admin.pool(pool).await?, NAME, 4 << 20, sector).await;

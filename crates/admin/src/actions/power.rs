@@ -3,9 +3,9 @@
 use super::node::begin;
 use super::outage::outage_under_way;
 use super::prelude::*;
-use super::vm_wait::other_processor;
 use crate::document::machines::machines;
 use crate::task;
+use crate::vm::actions::wait::other_processor;
 use cairn_ha::Leave;
 use cairn_mon_api::power::{PowerJob, TURNS_MAX, Turn};
 use cairn_mon_api::{NodeStatus, REPORT_INTERVAL, SILENT_MAX, StopRisk, Work};

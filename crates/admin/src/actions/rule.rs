@@ -1,7 +1,7 @@
 //! Where VMs may run, and when they are started elsewhere.
 
 use super::prelude::*;
-use super::vm::ask;
+use crate::vm::actions::lifecycle::ask;
 use cairn_ha::{Command, Rule, RuleId, VmName};
 use cairn_types::HostName;
 use std::collections::BTreeSet;

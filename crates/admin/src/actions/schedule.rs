@@ -40,7 +40,7 @@ struct Settings {
     no_copy: bool,
 }
 
-pub(super) fn parse_destination(text: &str) -> Result<Destination, String> {
+pub(crate) fn parse_destination(text: &str) -> Result<Destination, String> {
     match text.split_once(':') {
         Some((peer, pool)) if !peer.is_empty() && !pool.is_empty() => {
             Ok(Destination { peer: peer.to_owned(), pool: pool.to_owned() })
@@ -50,7 +50,7 @@ pub(super) fn parse_destination(text: &str) -> Result<Destination, String> {
 }
 
 /// The id that a pool has in another cluster.
-pub(super) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Result<PoolId> {
+pub(crate) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Result<PoolId> {
     let map = schedules(admin.mon(), Query::SchedulesToRun).await?;
     let peer = map.peers.get(&to.peer).ok_or_else(|| {
         missing(format!(

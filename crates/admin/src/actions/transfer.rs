@@ -116,7 +116,7 @@ impl Action for Download {
     }
 }
 
-pub(super) fn note_if_packed(import: &cairn_files::Import, origin: &Origin) {
+pub(crate) fn note_if_packed(import: &cairn_files::Import, origin: &Origin) {
     if import.looks_packed() {
         progress::note(&format!(
             "{origin} is copied as a raw disk, although it begins as another format; `cairn image import --unpack` converts that"
@@ -125,14 +125,14 @@ pub(super) fn note_if_packed(import: &cairn_files::Import, origin: &Origin) {
 }
 
 /// Fails if the name is taken, before a download of an hour finds that out.
-pub(super) async fn check_free(pool: &Pool, name: &str) -> Result<(), image::ImageError> {
+pub(crate) async fn check_free(pool: &Pool, name: &str) -> Result<(), image::ImageError> {
     match image::info(pool, name).await {
         Ok(_) => Err(image::ImageError::Exists { pool: pool.pool_name().to_owned(), name: name.to_owned() }),
         Err(_) => Ok(()),
     }
 }
 
-pub(super) fn steps(progress: &Progress) -> impl Fn(&'static str, u64, u64) + '_ {
+pub(crate) fn steps(progress: &Progress) -> impl Fn(&'static str, u64, u64) + '_ {
     |step, done, total| {
         progress.set_message(step);
         progress.counter()(done, total);
@@ -140,7 +140,7 @@ pub(super) fn steps(progress: &Progress) -> impl Fn(&'static str, u64, u64) + '_
 }
 
 /// Creates an image and fills it with `copy`. If that fails, no image is left. Returns the image's size.
-pub(super) async fn fill(
+pub(crate) async fn fill(
     admin: &Admin,
     name: &ImageName,
     options: CreateOptions,

@@ -13,7 +13,9 @@
 //! | a mirror in another cluster | `promotions`, `mirror`, `demotions`, `failover` |
 //! | backups, and where they are | [`targets`], `backup`, `restore` |
 //! | one run of a schedule | [`scheduled`] |
+//! | the commands, with their options | [`actions`] |
 
+pub mod actions;
 pub(crate) mod backup;
 pub(crate) mod backup_key;
 mod canary;

@@ -8,7 +8,7 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use cairn_admin::actions::vm_create;
+use cairn_admin::vm::actions::create;
 use cairn_ha::VmName;
 use serde::Deserialize;
 use serde_json::json;
@@ -55,6 +55,6 @@ async fn create(
         "name": name, "pool": pool, "from": from, "iso": iso, "cpus": cpus, "uefi": uefi,
         "disk": disk.map(|bytes| format!("{bytes}B")), "memory": format!("{memory}B"),
     });
-    cluster.act::<vm_create::Create>(&caller, fields).await?;
+    cluster.act::<create::Create>(&caller, fields).await?;
     super::vms::accepted(&cluster, &name).await
 }

@@ -13,7 +13,7 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use cairn_admin::actions::vm::Reset;
+use cairn_admin::vm::actions::lifecycle::Reset;
 use cairn_ha::VmName;
 use cairn_mon_api::rights::{Path as Part, Right};
 use cairn_mon_client::console::ConsoleError;

@@ -9,7 +9,7 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_admin::actions::{vm, vm_settings};
+use cairn_admin::vm::actions::{lifecycle, settings};
 use cairn_ha::VmName;
 use cairn_types::HostName;
 use serde::Deserialize;
@@ -62,7 +62,7 @@ async fn show(
 /// Start a VM, and keep it running
 #[utoipa::path(post, path = "/vms/{name}/start", params(One), responses((status = 202, body = Vm)))]
 async fn start(State(cluster): State<Cluster>, caller: Identity, Path(One { name }): Path<One>) -> Accepted {
-    cluster.act::<vm::Start>(&caller, json!({"name": name})).await?;
+    cluster.act::<lifecycle::Start>(&caller, json!({"name": name})).await?;
     accepted(&cluster, &name).await
 }
 
@@ -73,14 +73,14 @@ async fn shutdown(
     caller: Identity,
     Path(One { name }): Path<One>,
 ) -> Accepted {
-    cluster.act::<vm::Shutdown>(&caller, json!({"name": name})).await?;
+    cluster.act::<lifecycle::Shutdown>(&caller, json!({"name": name})).await?;
     accepted(&cluster, &name).await
 }
 
 /// Power off a VM at once, without a guest shutdown
 #[utoipa::path(post, path = "/vms/{name}/stop", params(One), responses((status = 202, body = Vm)))]
 async fn stop(State(cluster): State<Cluster>, caller: Identity, Path(One { name }): Path<One>) -> Accepted {
-    cluster.act::<vm::Stop>(&caller, json!({"name": name})).await?;
+    cluster.act::<lifecycle::Stop>(&caller, json!({"name": name})).await?;
     accepted(&cluster, &name).await
 }
 
@@ -101,7 +101,7 @@ async fn migrate(
     Path(One { name }): Path<One>,
     Json(Move { to }): Json<Move>,
 ) -> Accepted {
-    cluster.act::<vm::Migrate>(&caller, json!({"name": name, "to": to})).await?;
+    cluster.act::<lifecycle::Migrate>(&caller, json!({"name": name, "to": to})).await?;
     accepted(&cluster, &name).await
 }
 
@@ -124,10 +124,7 @@ async fn set(
     Json(SetVm { restart, maintenance }): Json<SetVm>,
 ) -> Result<Json<Vm>, Problem> {
     cluster
-        .act::<vm_settings::Set>(
-            &caller,
-            json!({"name": name, "restart": restart, "maintenance": maintenance}),
-        )
+        .act::<settings::Set>(&caller, json!({"name": name, "restart": restart, "maintenance": maintenance}))
         .await?;
     Ok(accepted(&cluster, &name).await?.1)
 }
@@ -140,7 +137,7 @@ async fn remove(
     Path(One { name }): Path<One>,
 ) -> Result<StatusCode, Problem> {
     let fields = json!({"name": name});
-    cluster.act::<vm::Remove>(&caller, fields).await?;
+    cluster.act::<lifecycle::Remove>(&caller, fields).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

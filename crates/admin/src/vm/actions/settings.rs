@@ -1,13 +1,13 @@
 //! The options that a VM gets when it is created, and that can be changed later.
 
-use super::prelude::*;
-use super::target::Target;
-use super::vm_cd::eject_all;
-use super::vm_change::{ChangedVm, check, edit_with, has_no_effect, outcome};
-use super::vm_defaults::{new_hardware, renew};
-use super::vm_disk::{DiskName, attach, check_settled, home_pool, writable};
-use super::vm_guest::{GuestOptions, UserData};
-use super::vm_tpm;
+use super::cd::eject_all;
+use super::change::{ChangedVm, check, edit_with, has_no_effect, outcome};
+use super::defaults::{new_hardware, renew};
+use super::disk::{DiskName, attach, check_settled, home_pool, writable};
+use super::guest::{GuestOptions, UserData};
+use super::tpm;
+use crate::actions::prelude::*;
+use crate::actions::target::Target;
 use crate::dependants::{Operation, leads_to};
 use crate::document::vms::{LeaveHow, RestartWhen};
 use crate::name::ImageName;
@@ -277,7 +277,7 @@ pub(super) async fn existing(
 ) -> anyhow::Result<Disk> {
     // A VM shows its user what is on an image, as a download does.
     admin.require(POOLS, Some(&name.pool))?;
-    super::target::check_plain_pool(&name.pool)?;
+    crate::actions::target::check_plain_pool(&name.pool)?;
     let target = Target::find(admin, name).await?;
     image::info(&target.pool, &name.image).await?;
     let is_written = |disk: &Disk| {
@@ -408,7 +408,7 @@ impl Action for Set {
             user_data = Some(seeds.keep_if(stored).await?);
         }
         let (tpm, images) = match self.settings.has_tpm() {
-            Some(true) => vm_tpm::find_or_make(admin, name).await.map(|(tpm, images)| (Some(tpm), images))?,
+            Some(true) => tpm::find_or_make(admin, name).await.map(|(tpm, images)| (Some(tpm), images))?,
             _ => (None, None),
         };
         let edited = edit_with(admin, name, self.guest.force, async |whole, hardware, spec| {
@@ -427,7 +427,7 @@ impl Action for Set {
             self.guest.apply(admin, hardware).await?;
             if self.settings.tpm.is_some() {
                 if tpm.is_none() {
-                    vm_tpm::remember(admin, hardware).await?;
+                    tpm::remember(admin, hardware).await?;
                 }
                 hardware.tpm.clone_from(&tpm);
             }

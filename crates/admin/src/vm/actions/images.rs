@@ -1,10 +1,10 @@
 //! The images that are made for a VM.
 
-use super::prelude::*;
-use super::target::shared;
-use super::transfer::{check_free, discard, steps};
-use super::vm_create::Source;
-use super::vm_settings::existing;
+use super::create::Source;
+use super::settings::existing;
+use crate::actions::prelude::*;
+use crate::actions::target::shared;
+use crate::actions::transfer::{check_free, discard, steps};
 use crate::dependants::{Guard, Operation};
 use crate::name::{ImageAt, ImageName};
 use crate::vm::owner::set_owner;
@@ -28,7 +28,7 @@ pub struct Images<'a> {
 impl<'a> Images<'a> {
     pub async fn new(admin: &'a Admin, pool: &str, vm: &'a VmName) -> anyhow::Result<Images<'a>> {
         admin.require(POOLS, Some(pool))?;
-        super::target::check_plain_pool(pool)?;
+        crate::actions::target::check_plain_pool(pool)?;
         let pool = admin.pool(pool).await?;
         Ok(Images { admin, pool, vm, unfinished: Vec::new(), clone: None })
     }
@@ -97,7 +97,7 @@ impl<'a> Images<'a> {
 
     /// Removes all if it is certain that the VM has not got them.
     pub async fn keep_if<T>(self, edited: anyhow::Result<T>) -> anyhow::Result<T> {
-        if edited.as_ref().is_err_and(super::vm_change::has_no_effect) {
+        if edited.as_ref().is_err_and(super::change::has_no_effect) {
             self.discard().await;
         }
         edited
@@ -135,7 +135,7 @@ impl<'a> Images<'a> {
             .admin
             .interruptible(Import::open(origin, &name, size, Treatment::raw_if(raw), &told))
             .await?;
-        super::transfer::note_if_packed(&import, origin);
+        crate::actions::transfer::note_if_packed(&import, origin);
         if import.has_definition() {
             progress::note(&format!(
                 "only the disk of {origin} is used: `cairn vm import` also takes its firmware (BIOS or UEFI) and hardware"

@@ -1,8 +1,8 @@
 //! Which of two clusters runs a VM. Both actions hold the VM first, and can be repeated after any step.
 
-use super::prelude::*;
-use super::vm::Placed;
-use super::vm_snap::conclude;
+use super::lifecycle::Placed;
+use super::snapshot::conclude;
+use crate::actions::prelude::*;
 use crate::dependants::schedules;
 use crate::vm::Subject;
 use crate::vm::failover::{Promotion, demote};

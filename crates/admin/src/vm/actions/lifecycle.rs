@@ -1,9 +1,9 @@
 //! Starts, stops, moves and removes VMs.
 
-use super::prelude::*;
-use super::target::Target;
-pub use super::vm_wait::PLAN_TIMEOUT;
-use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
+pub use super::wait::PLAN_TIMEOUT;
+use super::wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
+use crate::actions::prelude::*;
+use crate::actions::target::Target;
 use crate::dependants::{clients, or_gone, spare_rbd_clients};
 use crate::name::ImageName;
 pub use crate::session::IMAGE_TIMEOUT;
@@ -34,12 +34,12 @@ outputs! {
     RemovedVm { removed: String, images: Vec<String>, images_removed: bool }
 }
 
-pub(super) fn placed(name: &VmName, vm: &Vm) -> Placed {
+pub(crate) fn placed(name: &VmName, vm: &Vm) -> Placed {
     let node = vm.placement.occupies().map(ToString::to_string);
     Placed { name: name.to_string(), state: vm.placement.phase.to_string(), node, ..Placed::default() }
 }
 
-pub(super) async fn ask(admin: &Admin, command: Command) -> anyhow::Result<Reply> {
+pub(crate) async fn ask(admin: &Admin, command: Command) -> anyhow::Result<Reply> {
     Ok(admin.change(Request::Vm(VmCommand::Ha(command))).await?)
 }
 
@@ -66,7 +66,7 @@ async fn unusable_images(
     Ok(cairn_vm::unusable_images(admin.client().await?, &hardware, IMAGE_TIMEOUT).await)
 }
 
-pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
+pub(crate) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
     let before = admin.mon().vm(name).await?.vm.placement;
     spare_rbd_clients(admin, name).await?;
     ask(admin, Command::Start { vm: name.clone() }).await?;
@@ -100,7 +100,7 @@ async fn stopped(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
 }
 
 /// Checks the time that a guest gets to shut down.
-pub(super) fn timeout_s(timeout: Duration) -> anyhow::Result<u32> {
+pub(crate) fn timeout_s(timeout: Duration) -> anyhow::Result<u32> {
     let seconds = u32::try_from(timeout.as_secs()).ok().filter(|it| (1..=SHUTDOWN_S_MAX).contains(it));
     seconds.ok_or_else(|| {
         invalid(format!("invalid time for --timeout: must be 1s to {}h", SHUTDOWN_S_MAX / 3_600))
@@ -116,7 +116,8 @@ fn node_of<'a>(name: &VmName, vm: &'a Vm) -> anyhow::Result<&'a HostName> {
 async fn act(admin: &Admin, name: &VmName, action: VmAction, result: &str) -> anyhow::Result<Done<Placed>> {
     let vm = admin.mon().vm(name).await?.vm;
     let task =
-        super::node::job_on(admin, node_of(name, &vm)?, Work::ActOnVm { vm: name.clone(), action }).await?;
+        crate::actions::node::job_on(admin, node_of(name, &vm)?, Work::ActOnVm { vm: name.clone(), action })
+            .await?;
     done(format!("VM {name} {result}."), Placed { task, ..placed(name, &vm) })
 }
 
@@ -285,7 +286,7 @@ impl Action for Migrate {
 }
 
 /// Waits for a migration that has begun.
-pub(super) async fn arrived(admin: &Admin, name: &VmName, to: &HostName) -> anyhow::Result<String> {
+pub(crate) async fn arrived(admin: &Admin, name: &VmName, to: &HostName) -> anyhow::Result<String> {
     until_it_has_moved(&admin.session, name, to).await.map(|_| format!("VM {name} has moved to {to}."))
 }
 

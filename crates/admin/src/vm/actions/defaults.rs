@@ -1,6 +1,6 @@
 //! The hardware of a new VM: the best that all machines can give it.
 
-use super::prelude::*;
+use crate::actions::prelude::*;
 use crate::local::device::random_uuid;
 use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, DiskTransport, Need};
 use cairn_mon_api::{Hardware, NodeStatus};
@@ -9,7 +9,7 @@ const CPUS: u16 = 2;
 /// Longest wait for the first report of a machine to the leading monitor.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn reports(admin: &Admin) -> anyhow::Result<Vec<NodeStatus>> {
+pub(crate) async fn reports(admin: &Admin) -> anyhow::Result<Vec<NodeStatus>> {
     let is_due =
         |it: &NodeStatus| it.report.is_none() && Duration::from_millis(it.silent_ms) < REPORT_TIMEOUT;
     loop {
@@ -17,7 +17,7 @@ pub(super) async fn reports(admin: &Admin) -> anyhow::Result<Vec<NodeStatus>> {
         if !machines.iter().any(is_due) {
             return Ok(machines);
         }
-        sleep(super::vm_change::POLL_INTERVAL).await;
+        sleep(super::change::POLL_INTERVAL).await;
     }
 }
 
@@ -47,7 +47,7 @@ fn shared_extras(machines: &[NodeStatus]) -> impl Iterator<Item = &'static str> 
 }
 
 /// Gives a VM the processor and the devices of a new one. The guest's disks and cards keep their names and block sizes.
-pub(super) async fn renew(admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
+pub(crate) async fn renew(admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
     let machines = reports(admin).await?;
     (hardware.has_panic_device, hardware.has_guest_agent, hardware.has_watchdog) = (true, true, true);
     (hardware.disk_transport, hardware.has_vhost_net) = (DiskTransport::VhostUser, true);
@@ -65,7 +65,7 @@ pub(super) async fn renew(admin: &Admin, hardware: &mut Hardware) -> anyhow::Res
 }
 
 /// A new VM without disks and cards.
-pub(super) async fn new_hardware(admin: &Admin) -> anyhow::Result<Hardware> {
+pub(crate) async fn new_hardware(admin: &Admin) -> anyhow::Result<Hardware> {
     let mut hardware = Hardware { cpus: CPUS, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
     (hardware.guest.restarts_on_panic, hardware.has_4k_blocks, hardware.has_hotplug) = (true, true, true);
     renew(admin, &mut hardware).await?;
@@ -73,7 +73,7 @@ pub(super) async fn new_hardware(admin: &Admin) -> anyhow::Result<Hardware> {
 }
 
 /// For a VM with Secure Boot that gets its variables from the machine on which it first starts.
-pub(super) async fn warn_of_old_certificates(admin: &Admin) -> anyhow::Result<()> {
+pub(crate) async fn warn_of_old_certificates(admin: &Admin) -> anyhow::Result<()> {
     let machines = lacking(&reports(admin).await?, Need::SecureBoot2023);
     if !machines.is_empty() {
         progress::note(&format!(

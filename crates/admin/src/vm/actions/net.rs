@@ -1,7 +1,7 @@
 //! The network cards of a VM.
 
-use super::prelude::*;
-use super::vm_change::{ChangedVm, edit, edit_with, outcome};
+use super::change::{ChangedVm, edit, edit_with, outcome};
+use crate::actions::prelude::*;
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{AllowedPort, Forward, Link, Mac, Net, NetModel, Os, Protocol};
 use cairn_mon_api::{Hardware, HardwareError};

@@ -3,12 +3,12 @@
 mod adoption;
 mod translate;
 
-use super::prelude::*;
-use super::target::{Target, check_plain_pool};
-use super::transfer::steps;
-use super::vm_container::find_kernel;
-use super::vm_defaults::{new_hardware, warn_of_old_certificates};
-use super::vm_snap::conclude;
+use super::container::find_kernel;
+use super::defaults::{new_hardware, warn_of_old_certificates};
+use super::snapshot::conclude;
+use crate::actions::prelude::*;
+use crate::actions::target::{Target, check_plain_pool};
+use crate::actions::transfer::steps;
 use crate::dependants::{Operation, clients, source};
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;
@@ -422,7 +422,7 @@ impl Action for Import {
             let placeholder = ImageId { pool: pool.id(), name: name.to_string(), id: None };
             let drives = self.plan_drives(admin, name, &source.definition, &mut to, &placeholder).await?;
             self.check_identity(admin, name, &mut to).await?;
-            super::vm_change::check(&to.hardware, admin.mon().osd_map().await?.levels.cluster)?;
+            super::change::check(&to.hardware, admin.mon().osd_map().await?.levels.cluster)?;
             anyhow::Ok((to, drives))
         };
         let (mut to, drives) = planned.await.with_context(|| format!("cannot import {origin}"))?;
@@ -488,7 +488,7 @@ impl Action for Import {
         let text = if self.dry_run {
             text + "Nothing was changed."
         } else {
-            let lack = super::vm_change::lack(admin, name, &admin.mon().vm(name).await?).await;
+            let lack = super::change::lack(admin, name, &admin.mon().vm(name).await?).await;
             text += &format!("VM {name} is imported.{}", lack.map(|it| format!(" {it}")).unwrap_or_default());
             conclude(admin, name, text, self.start).await?.text
         };

@@ -1,9 +1,9 @@
 //! A TPM that was taken out of a VM comes back with its keys. Its name cannot lead to it after a rename or a restore.
 
-use super::prelude::*;
-use super::vm_disk::{home_pool, name_of};
-use super::vm_images::Images;
-use super::vm_settings::existing;
+use super::disk::{home_pool, name_of};
+use super::images::Images;
+use super::settings::existing;
+use crate::actions::prelude::*;
 use crate::vm::Found;
 use crate::vm::records::Shelf;
 use cairn_ha::VmName;

@@ -1,11 +1,11 @@
 //! Moves a disk of a VM to another pool. The VM's process copies it, or this action if the VM is stopped.
 
-use super::prelude::*;
-use super::target::{Target, shared};
-use super::vm_change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome, spare_held};
-use super::vm_disk::{DiskName, check_settled, check_written, name_of};
-use super::vm_images::Images;
-use super::vm_move_others::move_others;
+use super::change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome, spare_held};
+use super::disk::{DiskName, check_settled, check_written, name_of};
+use super::images::Images;
+use super::move_others::move_others;
+use crate::actions::prelude::*;
+use crate::actions::target::{Target, shared};
 use crate::dependants::{Guard, Operation, clients};
 use crate::progress::Progress;
 use crate::vm::Subject;

@@ -1,7 +1,7 @@
 //! Renames a VM.
 
-use super::prelude::*;
-use super::vm::{Placed, ask, placed};
+use super::lifecycle::{Placed, ask, placed};
+use crate::actions::prelude::*;
 use crate::name::ImageName;
 use crate::vm::owner::{NOBODY, is_named_after, owner, set_owner};
 use cairn_client::image;

@@ -1,7 +1,7 @@
 //! What all changes of a VM share: one request to the monitors, and the wait for its guest.
 
-use super::prelude::*;
-use super::vm::{Placed, placed};
+use super::lifecycle::{Placed, placed};
+use crate::actions::prelude::*;
 use crate::task;
 use crate::vm::identity::{self, claims};
 use crate::vm::{first_boot, unclaimed};
@@ -16,7 +16,7 @@ use cairn_wire::ErrorCode;
 const ATTEMPTS: usize = 8;
 /// Longest wait for a guest to get a change. It stays pending afterwards.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(30);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 outputs! {
     /// A VM after a change, with the changes that its guest does not have yet. `warning` says what machines lack for it.
@@ -72,7 +72,7 @@ pub(crate) async fn edit_with<T>(
             Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) => {}
             changed => {
                 changed?;
-                super::firewall::follow_edit(admin, name, &whole, &changed_to).await;
+                crate::actions::firewall::follow_edit(admin, name, &whole, &changed_to).await;
                 return Ok(result);
             }
         }
@@ -103,7 +103,7 @@ fn changes_disks(before: &Hardware, after: &Hardware) -> bool {
 }
 
 /// The disks of a template must stay those that its clones share. Those of a mirror follow the other cluster.
-pub(super) fn spare_held(name: &VmName, hardware: &Hardware) -> anyhow::Result<()> {
+pub(crate) fn spare_held(name: &VmName, hardware: &Hardware) -> anyhow::Result<()> {
     match hardware.hold {
         Some(Hold::Template) => {
             bail!(
@@ -115,7 +115,7 @@ pub(super) fn spare_held(name: &VmName, hardware: &Hardware) -> anyhow::Result<(
     }
 }
 
-pub(super) fn check(hardware: &Hardware, level: Level) -> anyhow::Result<()> {
+pub(crate) fn check(hardware: &Hardware, level: Level) -> anyhow::Result<()> {
     hardware.check().map_err(invalid)?;
     if hardware.level() > level {
         bail!("this hardware needs cluster level {}: run `cairn upgrade finish` first", hardware.level());
@@ -124,15 +124,15 @@ pub(super) fn check(hardware: &Hardware, level: Level) -> anyhow::Result<()> {
 }
 
 /// Whether a failed [`edit`] has certainly changed nothing.
-pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
+pub(crate) fn has_no_effect(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), None | Some(CallError::Refused { .. }))
 }
 
 /// Has the process of a running VM read its hardware now, and not only with its next round.
-pub(super) async fn notify(admin: &Admin, name: &VmName, whole: &WholeVm) -> anyhow::Result<()> {
+pub(crate) async fn notify(admin: &Admin, name: &VmName, whole: &WholeVm) -> anyhow::Result<()> {
     let placement = &whole.vm.placement;
     if let (Phase::Started, Some(node)) = (placement.phase, placement.occupies()) {
-        let task = super::node::begin(
+        let task = crate::actions::node::begin(
             admin,
             node,
             Work::ActOnVm { vm: name.clone(), action: VmAction::Reconfigure },
@@ -153,9 +153,9 @@ fn is_under_way(whole: &WholeVm) -> bool {
 }
 
 /// Says if no machine has what a VM needs. That is no reason to refuse a change: the machines may get it next.
-pub(super) async fn lack(admin: &Admin, name: &VmName, whole: &WholeVm) -> Option<String> {
+pub(crate) async fn lack(admin: &Admin, name: &VmName, whole: &WholeVm) -> Option<String> {
     let why = admin.mon().vm_destination(name, None).await.ok()?.err()?;
-    if super::vm_wait::other_processor(&why).is_some() {
+    if super::wait::other_processor(&why).is_some() {
         return None;
     }
     let effect = if whole.vm.placement.occupies().is_some() { "cannot fail over" } else { "cannot start" };

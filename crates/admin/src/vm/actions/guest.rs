@@ -1,7 +1,7 @@
 //! The options that set up the operating system of a VM.
 
-use super::prelude::*;
-use super::vm_container::find_kernel;
+use super::container::find_kernel;
+use crate::actions::prelude::*;
 use crate::call::Content;
 use crate::vm::{Found, first_boot};
 use base64::prelude::{BASE64_STANDARD, Engine};

@@ -1,6 +1,6 @@
 //! Waits for VMs.
 
-use super::prelude::*;
+use crate::actions::prelude::*;
 use crate::progress::spinner;
 use crate::session::Session;
 use cairn_ha::timing::SHUTDOWN_MAX;

@@ -15,7 +15,7 @@ use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
 use cairn_types::ShellWord;
 
-use super::super::target::Target;
+use crate::actions::target::Target;
 
 /// Most names that are tried for one image.
 const NAMES_MAX: u32 = 100;

@@ -1,9 +1,9 @@
 //! Clones and templates of whole VMs.
 
-use super::prelude::*;
-use super::vm::{Placed, placed};
-use super::vm_guest::{GuestOptions, UserData};
-use super::vm_snap::conclude;
+use super::guest::{GuestOptions, UserData};
+use super::lifecycle::{Placed, placed};
+use super::snapshot::conclude;
+use crate::actions::prelude::*;
 use crate::vm::clone::Cloning;
 use crate::vm::lease::Lease;
 use crate::vm::snapshots::{Kind, unique_name};
@@ -48,7 +48,7 @@ impl Action for CloneVm {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let CloneVm { name, new, .. } = self;
         if let Some(pool) = &self.pool {
-            super::target::check_plain_pool(pool)?;
+            crate::actions::target::check_plain_pool(pool)?;
             admin.require(POOLS, Some(pool))?;
         }
         let vm = Subject::read(admin, name).await?;

@@ -1,7 +1,7 @@
 //! Snapshots of whole VMs.
 
-use super::prelude::*;
-use super::vm::{Placed, placed, start};
+use super::lifecycle::{Placed, placed, start};
+use crate::actions::prelude::*;
 use crate::vm::Subject;
 use crate::vm::heads::Link;
 use crate::vm::lease::Lease;
@@ -16,7 +16,7 @@ outputs! {
 }
 
 /// Ends an action that leaves a VM stopped, and starts it on request.
-pub(super) async fn conclude(
+pub(crate) async fn conclude(
     admin: &Admin,
     name: &VmName,
     text: String,
@@ -30,7 +30,7 @@ pub(super) async fn conclude(
 }
 
 /// What a user has to know about the moment that was saved.
-pub(super) fn consistency(vm: &Subject<'_>, is_frozen: bool) -> &'static str {
+pub(crate) fn consistency(vm: &Subject<'_>, is_frozen: bool) -> &'static str {
     match vm.whole.vm.placement.occupies() {
         None => "",
         Some(_) if is_frozen => " The guest's file systems were frozen.",

@@ -1,6 +1,6 @@
 //! The settings of another hypervisor's VM as cairn's hardware, without its disks.
 
-use crate::actions::vm_guest::parse_keys;
+use crate::vm::actions::guest::parse_keys;
 use crate::vm::first_boot;
 use anyhow::Context as _;
 use cairn_files::vm::{self as foreign, Chipset, Definition, Network, Nic};

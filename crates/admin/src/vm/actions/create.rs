@@ -1,14 +1,14 @@
 //! Creates a VM with its images.
 
-use super::prelude::*;
-use super::target::Target;
-use super::vm::{Placed, placed, start};
-use super::vm_container::find_kernel;
-use super::vm_disk::BusName;
-use super::vm_guest::{GuestOptions, read_user_data};
-use super::vm_images::Images;
-use super::vm_net::{CreateNet, parse_net};
-use super::vm_settings::{Settings, Switch, existing};
+use super::container::find_kernel;
+use super::disk::BusName;
+use super::guest::{GuestOptions, read_user_data};
+use super::images::Images;
+use super::lifecycle::{Placed, placed, start};
+use super::net::{CreateNet, parse_net};
+use super::settings::{Settings, Switch, existing};
+use crate::actions::prelude::*;
+use crate::actions::target::Target;
 use crate::call::Content;
 use crate::name::{ImageAt, ImageName};
 use crate::vm::first_boot;
@@ -165,7 +165,7 @@ impl Create {
         let boots_windows = is_windows && hardware.kernel.is_none();
         hardware.has_secure_boot = self.secure_boot.map_or(boots_windows, |it| it == Switch::On);
         if hardware.has_secure_boot {
-            super::vm_defaults::warn_of_old_certificates(admin).await?;
+            super::defaults::warn_of_old_certificates(admin).await?;
         }
         if self.uefi || boots_windows || hardware.has_secure_boot {
             hardware.firmware =

@@ -1,7 +1,7 @@
 //! Moves the images of a stopped VM that are not disks: UEFI variables, the state of its TPM, CDs, kernels and user data.
 
-use super::prelude::*;
-use super::vm_settings::existing;
+use super::settings::existing;
+use crate::actions::prelude::*;
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;
 use crate::vm::mirror::is_equal;

@@ -1,7 +1,8 @@
 //! One action for many VMs. A VM that fails does not keep the others from their turn.
 
-use super::prelude::*;
-use super::{backup, vm};
+use super::lifecycle;
+use crate::actions::backup;
+use crate::actions::prelude::*;
 use crate::{Call, sentence};
 use cairn_ha::{Phase, VmName};
 use cairn_mon_api::VmOutline;
@@ -137,8 +138,8 @@ impl Bulk {
         arguments.extend(self.timeout.map(|timeout| format!("--timeout={}s", timeout.as_secs())));
         arguments.extend(self.force.then(|| "--force".to_owned()));
         match self.operation {
-            Operation::Start => one::<vm::Start>(admin, arguments).await,
-            Operation::Shutdown => one::<vm::Shutdown>(admin, arguments).await,
+            Operation::Start => one::<lifecycle::Start>(admin, arguments).await,
+            Operation::Shutdown => one::<lifecycle::Shutdown>(admin, arguments).await,
             Operation::Backup => one::<backup::Create>(admin, arguments).await,
             Operation::Migrate => {
                 // An affinity rule may have taken it along.
@@ -146,8 +147,8 @@ impl Bulk {
                 let has_left = before.vms.get(name).is_some_and(|vm| vm.placement.node != now.node);
                 let to = now.migration.map(|it| it.to).or(now.node.filter(|_| has_left));
                 match to.filter(|to| self.to.as_ref().is_none_or(|wanted| wanted == to)) {
-                    Some(to) => vm::arrived(admin, name, &to).await,
-                    None => one::<vm::Migrate>(admin, arguments).await,
+                    Some(to) => lifecycle::arrived(admin, name, &to).await,
+                    None => one::<lifecycle::Migrate>(admin, arguments).await,
                 }
             }
         }

@@ -1,10 +1,10 @@
 //! Adds, grows, limits and detaches the disks of a VM.
 
-use super::prelude::*;
-use super::target::{Target, shared};
-use super::vm_change::{ChangedVm, edit, outcome};
-use super::vm_images::Images;
-use super::vm_settings::existing;
+use super::change::{ChangedVm, edit, outcome};
+use super::images::Images;
+use super::settings::existing;
+use crate::actions::prelude::*;
+use crate::actions::target::{Target, shared};
 use crate::dependants::leads_to;
 use crate::name::ImageName;
 use cairn_client::image;
@@ -225,7 +225,7 @@ impl Action for Resize {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
         let mut hardware = admin.mon().vm(name).await?.hardware;
-        super::vm_change::spare_held(name, &hardware)?;
+        super::change::spare_held(name, &hardware)?;
         let (slot, disk) = self.disk.find(admin, name, &mut hardware).await?;
         check_written(name, slot, disk).and(check_settled(name, slot, disk))?;
         let image = name_of(admin, &disk.image).await?;

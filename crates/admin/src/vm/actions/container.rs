@@ -1,8 +1,8 @@
 //! The kernels of containers. Each is three images, which all containers of a pool share.
 
-use super::prelude::*;
-use super::target::{Target, check_plain_pool};
-use super::transfer::{discard, steps};
+use crate::actions::prelude::*;
+use crate::actions::target::{Target, check_plain_pool};
+use crate::actions::transfer::{discard, steps};
 use crate::name::ImageName;
 use crate::vm::owner::{NOBODY, set_owner};
 use cairn_client::Pool;

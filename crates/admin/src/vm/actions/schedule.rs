@@ -1,7 +1,7 @@
 //! VMs that get snapshots, a mirror or backups by themselves.
 
-use super::prelude::*;
-use super::schedule::{parse_destination, pool_there};
+use crate::actions::prelude::*;
+use crate::actions::schedule::{parse_destination, pool_there};
 use crate::dependants::schedules;
 use crate::name::ImageName;
 use crate::vm::{Subject, scheduled};
@@ -42,7 +42,7 @@ impl Which {
 }
 
 /// Fails while `what` would take the place of another schedule, and prune its backups.
-pub(super) async fn require_series(admin: &Admin, what: &str) -> anyhow::Result<()> {
+pub(crate) async fn require_series(admin: &Admin, what: &str) -> anyhow::Result<()> {
     anyhow::ensure!(
         admin.mon().osd_map().await?.levels.cluster >= SERIES_LEVEL,
         "{what} needs cluster level {SERIES_LEVEL}: run `cairn upgrade finish` first"
@@ -72,7 +72,7 @@ fn parse_interval(text: &str) -> Result<Interval, String> {
 
 // The options that schedules and backup jobs share.
 #[derive(clap::Args)]
-pub(super) struct Timing {
+pub(crate) struct Timing {
     /// Interval between runs, such as 15min or 1d
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     every: Option<Duration>,
@@ -93,7 +93,7 @@ pub(super) struct Timing {
 
 impl Timing {
     /// A plan without a mirror. What was not given is that of the `known` one.
-    pub(super) fn plan(&self, known: Option<&Plan>, is_backup: bool) -> anyhow::Result<Plan> {
+    pub(crate) fn plan(&self, known: Option<&Plan>, is_backup: bool) -> anyhow::Result<Plan> {
         let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
         let every_ms =
             every_ms.ok_or_else(|| invalid("a new schedule needs an interval, such as --every 1d"))?;

@@ -1,9 +1,9 @@
 //! Inserts and ejects the CDs of a VM.
 
-use super::prelude::*;
-use super::vm_change::{ChangedVm, edit, outcome};
-use super::vm_disk::{DiskName, attach};
-use super::vm_settings::existing;
+use super::change::{ChangedVm, edit, outcome};
+use super::disk::{DiskName, attach};
+use super::settings::existing;
+use crate::actions::prelude::*;
 use crate::name::ImageName;
 use cairn_ha::VmName;
 use cairn_mon_api::Hardware;
