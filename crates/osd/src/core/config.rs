@@ -161,7 +161,7 @@ impl Default for Config {
             slow_op_ms: 30_000,
             full_map_interval: 64,
             fold_quiet_ms: 30_000,
-            fold_prefix: super::room::IMAGE_DATA_PREFIX,
+            fold_prefix: super::space::admission::IMAGE_DATA_PREFIX,
             folds_thin_objects: false,
             coding_canary: None,
         }

@@ -1,12 +1,12 @@
 //! Placement groups: creation and removal, delivery of maps and messages, and their effects.
 
-use super::credit::Price;
 use super::effect::Query;
 use super::execute::Asked;
-use super::fullness::LogPressure;
 use super::group::Group;
 use super::pace::Piece;
 use super::peers::Incoming;
+use super::space::credit::Price;
+use super::space::fullness::LogPressure;
 use super::view::Moved;
 use super::{Amount, Config, Effect, Osd};
 use super::{ConnId, Durable};

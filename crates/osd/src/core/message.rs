@@ -4,7 +4,7 @@
 //! are resent over the next one. So a group's messages arrive in order and once, from one incarnation to
 //! another (`link.rs`).
 
-use super::credit::Credit;
+use super::space::credit::Credit;
 use cairn_coding::shelf::{Answer, Request};
 use cairn_pg::Message;
 use cairn_types::{EntityAddr, Epoch, PgId};

@@ -5,13 +5,14 @@
 //! | behaviour | file |
 //! |---|---|
 //! | input and output; order of work within one event | `event`, `effect`, here |
-//! | messages between OSDs; links that lose none; heartbeats | `message`, `link`, `peers` |
+//! | messages between OSDs; heartbeats | `message`, `peers` |
+//! | links that lose no message; faults of the network | `network` |
 //! | all epochs of the map, the placement of groups in them, and their delivery to groups | `maps`, `view`, `past` |
 //! | creation, loading and removal of groups; their effects | `groups`, `group` |
 //! | splits of groups | `split` |
 //! | clients' operations: admission and replies | `client`, `rights` |
 //! | clients of the Ceph protocol | `ceph` |
-//! | the short path for plain reads and writes | `plain` |
+//! | the fast path for simple reads and writes | `fast_path` |
 //! | clients that wait until a group can take more | `backoff` |
 //! | execution of operations, and the data it needs from the store | `execute`, `cache` |
 //! | watches and notifications | `watch` |
@@ -19,17 +20,13 @@
 //! | slots for recovery and backfill; reports to the mgr | `reserve`, `report` |
 //! | pauses in recovery while clients are active | `pace` |
 //! | comparison of all copies | `scrub` |
-//! | pings on the public network | `public` |
-//! | probes of the network to other machines | `paths` |
-//! | the ports that are probed without suspicion | `patrol` |
 //! | erasure coding | `coding` |
 //! | read leases | `lease` |
 //! | a disk that hangs | `stall` |
 //! | objects that no known copy has | `unfound` |
 //! | clones that removed snapshots leave; their index | `trim`, `backlog`; `clones` |
-//! | free space in this store and in those of other OSDs | `room`, `fullness`, `amount`, `credit` |
+//! | free space in this store and in those of other OSDs | `space` |
 
-mod amount;
 mod backlog;
 mod backoff;
 mod boot;
@@ -39,31 +36,25 @@ mod client;
 mod clones;
 mod coding;
 mod config;
-mod credit;
 mod effect;
 mod event;
 mod execute;
-mod fullness;
+mod fast_path;
 mod group;
 mod groups;
 mod lease;
-mod link;
 mod maps;
 mod measure;
 mod message;
+mod network;
 mod pace;
 mod past;
-mod paths;
-mod patrol;
 mod peers;
-mod plain;
-mod public;
-mod reach;
 mod report;
 mod reserve;
 mod rights;
-mod room;
 mod scrub;
+mod space;
 mod split;
 mod stall;
 mod superblock;
@@ -72,20 +63,20 @@ mod unfound;
 mod view;
 mod watch;
 
-pub use amount::Amount;
 #[cfg(test)]
 pub(crate) use client::Remembered;
 pub use clones::{ClonePage, CloneSearch, CloneUse, FoundClone};
 pub(crate) use coding::keeps_shard;
 pub use coding::{CodingAnswer, CodingQuery, Handover, HandoverMessage, HandoverStep, ShelfChange};
 pub use config::{Config, LOG_BYTES_MIN};
-pub use credit::Credit;
 pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
+pub use fast_path::{Declined, DeclinedCounts, Inline, LoggedWrite, PathCounts, WriteHeader};
 pub use message::{Durable, Durables, Lease, PeerMessage, Received, ShelfMessage, ShelfTag};
-pub use plain::{Declined, DeclinedCounts, Inline, LoggedWrite, PathCounts, WriteHeader};
-pub(crate) use room::IMAGE_HEADER_PREFIX;
 pub use scrub::ScrubPlace;
+pub(crate) use space::admission::IMAGE_HEADER_PREFIX;
+pub use space::amount::Amount;
+pub use space::credit::Credit;
 pub use superblock::{Incarnations, Superblock};
 
 use crate::sorted_map::SortedMap;
@@ -101,19 +92,19 @@ use cairn_wire::Lane;
 use ceph::CephClients;
 use client::{Clients, Op};
 use execute::Asked;
-use fullness::Fullness;
 use group::Group;
 use groups::Wishes;
 use maps::{Maps, MapsError};
 use measure::Measures;
+use network::paths::{Paths, Suspicion};
+use network::public::PublicPings;
+use network::reach::Reach;
 use pace::Pace;
-use paths::{Paths, Suspicion};
 use peers::{Here, Incoming, Peers};
-use public::PublicPings;
-use reach::Reach;
 use reserve::Reserver;
-use room::Admission;
 use scrub::Scrubs;
+use space::admission::Admission;
+use space::fullness::Fullness;
 use stall::StoreWaits;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -6,11 +6,11 @@ mod watchdog;
 
 use self::fallback::Route;
 use self::watchdog::Watchdog;
-use super::fullness::{FreeSpace, SpaceCheck};
 use super::lease::LeaseMail;
-use super::link::{Connection, Incarnation, Receiver, Sender, is_before};
 use super::message::PeerMessage;
-use super::paths::{LATE_MS, Suspicion};
+use super::network::link::{Connection, Incarnation, Receiver, Sender, is_before};
+use super::network::paths::{LATE_MS, Suspicion};
+use super::space::fullness::{FreeSpace, SpaceCheck};
 use super::{Amount, Attempt, Config, ConnId, Effect};
 use cairn_core::Steady;
 use cairn_mon_api::timing::UNANSWERED_MS;
@@ -439,7 +439,7 @@ impl Peers {
                 self.greeted(now, conn, osd, (link, (from, up_from), to), left, out);
             }
             PeerMessage::Group { seq, pgid, message } if was_greeted => {
-                let numbered = (message.body.lane(), seq, super::credit::Price::of(&message));
+                let numbered = (message.body.lane(), seq, super::space::credit::Price::of(&message));
                 return Some(Incoming {
                     from: self.receive_numbered(now, conn, numbered, may_come, out)?,
                     pgid,

@@ -26,7 +26,7 @@ pub use handover::{Handover, HandoverMessage, HandoverStep};
 pub(super) use reads::holes_for;
 pub(super) use tasks::Caller;
 
-use super::credit::Price;
+use super::space::credit::Price;
 use super::{ConnId, Osd, PeerMessage, ShelfMessage};
 use cairn_coding::shelf::{Answer, Put, Request, Shelf};
 use cairn_coding::task::{Commit, Error, Stored};

@@ -1,8 +1,8 @@
 //! Messages of groups, which links number and resend.
 
 use super::Peers;
-use crate::core::credit::Price;
-use crate::core::link::{Arrival, Connection};
+use crate::core::network::link::{Arrival, Connection};
+use crate::core::space::credit::Price;
 use crate::core::{ConnId, Durable, Effect, PeerMessage};
 use cairn_core::Steady;
 use cairn_pg::{Body, Message};

@@ -4,7 +4,7 @@
 //! for good. It gets a new connection, over which it resends what is unacknowledged.
 
 use super::{Connection, Peers};
-use crate::core::link::Sender;
+use crate::core::network::link::Sender;
 use crate::core::{ConnId, Effect};
 use cairn_core::Steady;
 use cairn_pg::Canary;

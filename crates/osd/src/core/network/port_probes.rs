@@ -5,13 +5,13 @@ use cairn_types::OsdId;
 use std::net::IpAddr;
 
 /// Time from one round to the next.
-pub(super) const ROUND_MS: u64 = 2_000;
+pub(in crate::core) const ROUND_MS: u64 = 2_000;
 /// Rounds from one probe of an OSD that is another's duty to the next. These find what hits only one pair of machines.
 const EXTRA_EVERY: usize = 5;
 
 /// Returns the targets of a round, among the OSDs that are up. Each is the duty of one OSD on another machine. Those
 /// of one machine take turns, since a path has one probe at a time.
-pub(super) fn targets(mut up: Vec<(IpAddr, OsdId)>, own: OsdId, round: usize) -> Vec<OsdId> {
+pub(in crate::core) fn targets(mut up: Vec<(IpAddr, OsdId)>, own: OsdId, round: usize) -> Vec<OsdId> {
     up.sort_unstable();
     let Some(own_at) = up.iter().position(|(_, osd)| *osd == own) else { return Vec::new() };
     let (mut targets, mut end) = (Vec::new(), 0);

@@ -1,7 +1,7 @@
 //! The forms of a plain write, each with the general form that defines its meaning.
 
 use crate::core::Amount;
-use crate::core::credit::Price;
+use crate::core::space::credit::Price;
 use crate::object::{Info, PLAIN_WRITE_LEN, plain_write};
 use bytes::Bytes;
 use cairn_coding::Coded;

@@ -3,7 +3,8 @@
 //! A late answer may come from a busy peer as well as from a bad path, and only the second is a reason to take a
 //! machine out. So it only causes a probe. A faulty path is probed until it works, also while either end is down.
 
-use super::{Effect, Osd, patrol};
+use super::port_probes;
+use crate::core::{Effect, Osd};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, PathReport};
 use cairn_pg::Canary;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Round trip of a ping that causes a probe: Linux's shortest retransmission timeout, less the clocks' error.
-pub(super) const LATE_MS: u64 = 190;
+pub(in crate::core) const LATE_MS: u64 = 190;
 /// Time from one probe to the next while the monitors decide.
 const QUICK_MS: u64 = 350;
 /// Number of probes at that pace.
@@ -28,7 +29,7 @@ const REPAIR_REPORTS: u8 = 3;
 
 /// The reason to probe a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Suspicion {
+pub(in crate::core) enum Suspicion {
     /// Nothing is wrong, and it is the port's turn.
     Routine,
     /// A ping or a message was answered late, or not yet.
@@ -58,11 +59,11 @@ struct Path {
 
 /// The paths that were ever probed, by the address of the other machine.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Paths {
+pub(in crate::core) struct Paths {
     paths: BTreeMap<IpAddr, Path>,
     wake_at: Option<Steady>,
     /// The next round of routine probes begins with the first tick from this time on.
-    patrol_at: Steady,
+    probe_ports_at: Steady,
     round: usize,
 }
 
@@ -102,7 +103,7 @@ fn target(map: &OsdMap, ip: IpAddr, path: &Path) -> Option<(OsdId, SocketAddrs)>
 
 impl Osd {
     /// Schedules a probe of the paths to an OSD's machine.
-    pub(super) fn suspect(&mut self, osd: OsdId, suspicion: Suspicion) {
+    pub(in crate::core) fn suspect(&mut self, osd: OsdId, suspicion: Suspicion) {
         let Some(map) = self.maps.current() else { return };
         let Some(info) = map.osds.get(&osd).filter(|_| !self.config.pg.canary(Canary::NoPathProbes)) else {
             return;
@@ -138,13 +139,13 @@ impl Osd {
     }
 
     /// Schedules probes of all machines. They show whether a fault is that of one path or of this machine.
-    pub(super) fn suspect_all(&mut self, suspicion: Suspicion) {
+    pub(in crate::core) fn suspect_all(&mut self, suspicion: Suspicion) {
         let Some(map) = self.maps.current().cloned() else { return };
         map.osds.iter().filter(|(_, info)| info.up).for_each(|(osd, _)| self.suspect(*osd, suspicion));
     }
 
     /// Probes the machines of OSDs that went down. The monitors learn the cause even if these cannot report.
-    pub(super) fn paths_on_map(&mut self, before: Option<&OsdMap>) {
+    pub(in crate::core) fn paths_on_map(&mut self, before: Option<&OsdMap>) {
         let (Some(before), Some(map)) = (before, self.maps.current().cloned()) else { return };
         for (osd, old, new) in before.osds.changes(&map.osds) {
             if old.is_some_and(|old| old.up) && new.is_some_and(|new| !new.up) {
@@ -154,22 +155,22 @@ impl Osd {
     }
 
     fn patrol(&mut self) {
-        let Some(map) = self.maps.current().filter(|_| self.paths.patrol_at <= self.now.steady) else {
+        let Some(map) = self.maps.current().filter(|_| self.paths.probe_ports_at <= self.now.steady) else {
             return;
         };
-        self.paths.patrol_at = self.now.steady.next_round_ms(patrol::ROUND_MS);
+        self.paths.probe_ports_at = self.now.steady.next_round_ms(port_probes::ROUND_MS);
         self.paths.round = self.paths.round.wrapping_add(1);
         let up = map
             .osds
             .iter()
             .filter_map(|(osd, info)| Some((info.public.filter(|_| info.up)?.socket.ip(), *osd)));
-        for osd in patrol::targets(up.collect(), self.whoami(), self.paths.round) {
+        for osd in port_probes::targets(up.collect(), self.whoami(), self.paths.round) {
             self.suspect(osd, Suspicion::Routine);
         }
     }
 
     /// Begins the probes that are due.
-    pub(super) fn tick_paths(&mut self) {
+    pub(in crate::core) fn tick_paths(&mut self) {
         let suspects = [&mut self.peers.suspects, &mut self.public_pings.suspects].map(std::mem::take);
         suspects.into_iter().flatten().for_each(|(osd, suspicion)| self.suspect(osd, suspicion));
         self.patrol();
@@ -193,7 +194,7 @@ impl Osd {
         self.paths.reschedule();
     }
 
-    pub(super) fn path_probed(&mut self, addr: SocketAddrs, mut probe: PathProbe) {
+    pub(in crate::core) fn path_probed(&mut self, addr: SocketAddrs, mut probe: PathProbe) {
         let (reporter, is_up, now) = (self.whoami(), self.is_up(), self.now.steady);
         let Some(path) = self.paths.paths.get_mut(&addr.ip()).filter(|path| path.is_probing) else { return };
         let is_target_up = self.maps.current().is_some_and(|map| map.is_up(path.target));

@@ -2,11 +2,11 @@
 //! space.
 
 use super::amount::names_len;
-use super::client::Op;
 use super::credit::OVERDRAFT_BYTES;
 use super::fullness::{FreeSpace, SpaceCheck};
-use super::peers::Incoming;
-use super::{Amount, Config, Osd};
+use crate::core::client::Op;
+use crate::core::peers::Incoming;
+use crate::core::{Amount, Config, Osd};
 use crate::object::{Footprint, ObjectState};
 use cairn_core::Steady;
 use cairn_pg::{Blob, Body, Canary, Event as PgEvent, ObjectKey, OpId, Piece, ReadToken};
@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 /// Index space of a log entry with usual names and results. The share of the logs allows for entries up to this.
 const SHORT_ENTRY_BYTES: u64 = 512;
 /// Start of the names of images' data objects. An image has few others.
-pub(super) const IMAGE_DATA_PREFIX: &str = "rbd_data.";
+pub(in crate::core) const IMAGE_DATA_PREFIX: &str = "rbd_data.";
 /// Start of the names of images' headers.
 pub(crate) const IMAGE_HEADER_PREFIX: &str = "rbd_header.";
 /// Time for which a write that has found no space is reported, milliseconds. Clients retry within it.
@@ -69,14 +69,14 @@ fn price(op: &Op, change: &Blob, deletes: bool, result_len: usize, is_trimming: 
 }
 
 /// Whether the map says that the cluster or the group's pool is full.
-pub(super) fn is_marked_full(map: &cairn_types::OsdMap, pgid: PgId) -> bool {
+pub(in crate::core) fn is_marked_full(map: &cairn_types::OsdMap, pgid: PgId) -> bool {
     map.flags.has(OsdFlag::Full)
         || map.pools.get(&pgid.pool).is_some_and(|pool| pool.flags.has(PoolFlag::Full))
 }
 
 /// Changes that take space soon, and those that wait for some.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Admission {
+pub(in crate::core) struct Admission {
     /// Space reserved for changes that were found to fit and are not handed to the store yet.
     pub reserved: Amount,
     /// Objects from other copies that wait for space.
@@ -106,12 +106,12 @@ impl Admission {
 
 impl Osd {
     /// Free space in this store for clients' changes.
-    pub(super) fn left(&self) -> FreeSpace {
+    pub(in crate::core) fn left(&self) -> FreeSpace {
         self.fullness.left(self.config.failsafe_full)
     }
 
     /// Returns whether the store is so full that the monitors will set the map's flag `full`.
-    pub(super) fn counts_as_full(&self) -> bool {
+    pub(in crate::core) fn counts_as_full(&self) -> bool {
         let usage = self.fullness.usage();
         self.maps.current().is_some_and(|map| {
             usage.total_bytes() > 0 && map.ratios.full.reached_by(usage.used_bytes(), usage.total_bytes())
@@ -121,7 +121,7 @@ impl Osd {
     /// Error for a change that does not fit here or on another copy. Checked at execution, not on arrival:
     /// recovery may have filled the store meanwhile, and a resend of a finished operation must get its
     /// answer.
-    pub(super) fn lacks_room(
+    pub(in crate::core) fn lacks_room(
         &mut self,
         id: OpId,
         change: &Blob,
@@ -148,7 +148,7 @@ impl Osd {
     }
 
     /// Error for an operation that changes nothing, if not even its entry in the log fits.
-    pub(super) fn lacks_room_for_entry(&mut self, id: OpId, result_len: usize) -> Option<ErrorCode> {
+    pub(in crate::core) fn lacks_room_for_entry(&mut self, id: OpId, result_len: usize) -> Option<ErrorCode> {
         let op = self.ops.get(&id)?;
         op.conn?;
         let takes = Amount::of_entry_with(&op.request.object, result_len);
@@ -156,7 +156,7 @@ impl Osd {
     }
 
     /// Whether the replicas have room for blocks that return from shards. It is then reserved.
-    pub(super) fn has_room_to_unfold(&mut self, id: OpId, change: &Blob) -> bool {
+    pub(in crate::core) fn has_room_to_unfold(&mut self, id: OpId, change: &Blob) -> bool {
         let takes = self.ops.get(&id).map(|op| price(op, change, false, 0, false).0);
         takes.is_some_and(|takes| self.claim(id, takes, Claim::Try).is_none())
     }
@@ -219,7 +219,7 @@ impl Osd {
 
     /// Releases the space reserved for an operation, when its change is handed to the store and sent, or
     /// dropped.
-    pub(super) fn is_handed_in(&mut self, id: OpId) {
+    pub(in crate::core) fn is_handed_in(&mut self, id: OpId) {
         if let Some(op) = self.ops.get_mut(&id) {
             self.admission.reserved = self.admission.reserved.less(std::mem::take(&mut op.takes));
         }
@@ -227,7 +227,7 @@ impl Osd {
 
     /// Holds back a piece of an object that another copy sends, if it does not fit yet. Clients' writes must
     /// be applied in order, but a recovered object delays only operations that change it.
-    pub(super) fn unless_too_large(&mut self, incoming: Incoming) -> Option<Incoming> {
+    pub(in crate::core) fn unless_too_large(&mut self, incoming: Incoming) -> Option<Incoming> {
         if let (Body::BackfillScan { .. }, Some(group)) =
             (&incoming.message.body, self.groups.get(&incoming.pgid))
         {
@@ -269,7 +269,7 @@ impl Osd {
     }
 
     /// Lets a group store a delta whose bases are usable, as soon as it fits.
-    pub(super) fn admit_delta(&mut self, pgid: PgId, token: ReadToken) {
+    pub(in crate::core) fn admit_delta(&mut self, pgid: PgId, token: ReadToken) {
         if self.delta_waits(pgid, token) {
             self.fullness.ask(&mut self.out);
             self.admission.deltas.push((pgid, token));
@@ -285,14 +285,14 @@ impl Osd {
     }
 
     /// Drops pieces that wait for space and belong to a past interval.
-    pub(super) fn drop_old_pushes(&mut self, pgid: PgId) {
+    pub(in crate::core) fn drop_old_pushes(&mut self, pgid: PgId) {
         let Some(group) = self.groups.get(&pgid) else { return };
         let first = group.pg.info().history.same_interval_since;
         self.admission.pushes.retain(|push| push.pgid != pgid || push.message.epoch >= first);
     }
 
     /// Retries the waiting pieces after a new reading of the store's usage.
-    pub(super) fn found_room(&mut self) {
+    pub(in crate::core) fn found_room(&mut self) {
         for (pgid, token) in std::mem::take(&mut self.admission.deltas) {
             if self.delta_waits(pgid, token) {
                 self.admission.deltas.push((pgid, token));
@@ -326,14 +326,14 @@ impl Osd {
     }
 
     /// Retries the waiting pieces after another OSD has given credit back.
-    pub(super) fn credit_returned(&mut self) {
+    pub(in crate::core) fn credit_returned(&mut self) {
         if !self.admission.pushes.is_empty() || !self.admission.deltas.is_empty() {
             self.fullness.ask(&mut self.out);
         }
     }
 
     /// Announces free space to the OSDs for which an announcement is due.
-    pub(super) fn tell_room(&mut self) {
+    pub(in crate::core) fn tell_room(&mut self) {
         if self.peers.has_nothing_to_tell() {
             return;
         }

@@ -11,9 +11,9 @@
 //! | five sixths | recovery ends, and all logs are shortened |
 //! | all | only removals, peering and maps are stored |
 
-use super::Effect;
 use super::amount::Amount;
-use super::event::{Space, Usage};
+use crate::core::Effect;
+use crate::core::event::{Space, Usage};
 use cairn_core::Steady;
 use cairn_types::Ratio;
 

@@ -23,7 +23,7 @@ const ENTRY_BYTES: u64 = 192;
 const SHORT_NAMES_LEN: u64 = 128;
 
 /// Length of all parts of an object's name, bytes.
-pub(super) fn names_len(object: &ObjectId) -> u64 {
+pub(in crate::core) fn names_len(object: &ObjectId) -> u64 {
     (object.namespace.len() + object.key.len() + object.name.len()) as u64
 }
 
@@ -76,7 +76,7 @@ impl Amount {
     }
 
     /// Returns whether this fits into `room` after `used`. A kind of which it needs nothing may be overdrawn.
-    pub(super) fn fits_after(self, used: Amount, room: Amount) -> bool {
+    pub(in crate::core) fn fits_after(self, used: Amount, room: Amount) -> bool {
         self.fits(room.less(used))
     }
 
@@ -86,7 +86,7 @@ impl Amount {
     }
 
     /// Space of a change with one segment, and of its log entry, whose names and result have `entry_len` bytes.
-    pub(super) fn of_write(meta_len: usize, data: &Segment, entry_len: usize) -> Amount {
+    pub(in crate::core) fn of_write(meta_len: usize, data: &Segment, entry_len: usize) -> Amount {
         Amount::of_parts(meta_len, std::slice::from_ref(data))
             .plus(Amount { data: 0, index: ENTRY_BYTES + entry_len as u64 })
     }
@@ -106,7 +106,7 @@ impl Amount {
 
     /// Space that a piece of a recovered object takes. Each of its blocks may come to be shared with a clone. Those
     /// of its bases take no data space.
-    pub(super) fn of_piece(piece: &Piece) -> Amount {
+    pub(in crate::core) fn of_piece(piece: &Piece) -> Amount {
         let own = Amount::of_blob(&piece.data);
         let shared: u64 = piece.bases.iter().flat_map(|base| &base.ranges).map(|(_, len)| len).sum();
         let index = own.data * (SHARED_BLOCK_BYTES - PLACE_BYTES) + shared * SHARED_BLOCK_BYTES;
@@ -115,7 +115,7 @@ impl Amount {
 
     /// Space that a change of `object` may take beyond [`Amount::of_change`]. `xattrs_len`: bytes of the attributes
     /// that a clone gets.
-    pub(super) fn surcharge(footprint: &Footprint, object: &ObjectId, xattrs_len: u64) -> Amount {
+    pub(in crate::core) fn surcharge(footprint: &Footprint, object: &ObjectId, xattrs_len: u64) -> Amount {
         let key_bytes = 2 * names_len(object).saturating_sub(SHORT_NAMES_LEN);
         // The price of a clone covers a copy of all its shards.
         let index = match footprint.clones {
@@ -131,7 +131,7 @@ impl Amount {
     }
 
     /// Space that a message may take beyond [`Amount::of_message`].
-    pub(super) fn surcharge_of_message(message: &Message) -> Amount {
+    pub(in crate::core) fn surcharge_of_message(message: &Message) -> Amount {
         match &message.body {
             Body::RepOp { entries, payload: Some(change), .. } => {
                 entries.last().map_or(Amount::ZERO, |entry| Amount::surcharge_at_most(change, &entry.object))
@@ -153,7 +153,7 @@ impl Amount {
     }
 
     /// Space that a log entry with a result of this length takes.
-    pub(super) fn of_entry_with(object: &ObjectId, result_len: usize) -> Amount {
+    pub(in crate::core) fn of_entry_with(object: &ObjectId, result_len: usize) -> Amount {
         Amount { data: 0, index: ENTRY_BYTES + names_len(object) + result_len as u64 }
     }
 

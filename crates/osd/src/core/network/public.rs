@@ -3,10 +3,10 @@
 //! silence on the cluster network, and this module reports silence on the public one to the monitors.
 //! Operators are told which network is affected.
 
-use super::message::PeerMessage;
 use super::paths::{LATE_MS, Suspicion};
-use super::peers::report;
-use super::{Attempt, Config, ConnId, Effect, Osd};
+use crate::core::message::PeerMessage;
+use crate::core::peers::report;
+use crate::core::{Attempt, Config, ConnId, Effect, Osd};
 use cairn_core::Steady;
 use cairn_mon_api::Evidence;
 use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdMap, Unheard};
@@ -33,7 +33,7 @@ struct Peer {
 
 /// Pinged OSDs whose public address is on a separate network.
 #[derive(Clone, Debug)]
-pub(super) struct PublicPings {
+pub(in crate::core) struct PublicPings {
     config: Config,
     peers: BTreeMap<OsdId, Peer>,
     /// Connections made by other OSDs.
@@ -203,7 +203,7 @@ impl PublicPings {
 impl Osd {
     /// Reports OSDs to the monitors that answer other OSDs, but cannot be reached by clients. If none answers
     /// here, this OSD may be the one whose public network is cut.
-    pub(super) fn report_public_silence(&mut self) {
+    pub(in crate::core) fn report_public_silence(&mut self) {
         let Some(map) = self.maps.current().filter(|_| self.up_from().is_some()) else { return };
         let now = self.now.steady;
         let is_heard = |peer: &Peer| now.ms_since(peer.heard) < self.config.heartbeat_grace_ms;
@@ -223,7 +223,7 @@ impl Osd {
 
     /// OSDs that answer on only one of the two networks, and the network on which they are silent. One that
     /// was marked down for it stays in the list until it is up again.
-    pub(super) fn unheard(&self) -> Vec<Unheard> {
+    pub(in crate::core) fn unheard(&self) -> Vec<Unheard> {
         let is_silent = |heard: Steady| self.now.steady.ms_since(heard) >= self.config.heartbeat_grace_ms;
         let one_sided = |(osd, peer): (&OsdId, &Peer)| {
             let network = match (is_silent(peer.heard), is_silent(self.peers.heard_at(*osd)?)) {

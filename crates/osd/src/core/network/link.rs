@@ -6,9 +6,9 @@
 //! sender resends the rest. A link ends with an incarnation of either side, or when the map marks the
 //! receiver down: unreceived messages then belong to a past interval.
 
-use super::credit::{Price, Promises, Spending};
-use super::message::{PeerMessage, Received};
-use super::{Attempt, ConnId, Credit, Effect};
+use crate::core::message::{PeerMessage, Received};
+use crate::core::space::credit::{Price, Promises, Spending};
+use crate::core::{Attempt, ConnId, Credit, Effect};
 use cairn_core::Steady;
 use cairn_types::{EntityAddr, Epoch};
 use cairn_wire::Lane;
@@ -18,26 +18,26 @@ use std::collections::VecDeque;
 const LANES: [Lane; 2] = [Lane::Client, Lane::Recovery];
 
 impl Received {
-    pub(super) fn of(&self, lane: Lane) -> u64 {
+    pub(in crate::core) fn of(&self, lane: Lane) -> u64 {
         if lane == Lane::Recovery { self.recovery } else { self.client }
     }
 
-    pub(super) fn of_mut(&mut self, lane: Lane) -> &mut u64 {
+    pub(in crate::core) fn of_mut(&mut self, lane: Lane) -> &mut u64 {
         if lane == Lane::Recovery { &mut self.recovery } else { &mut self.client }
     }
 
     /// Number of messages received since `earlier`.
-    pub(super) fn since(&self, earlier: &Received) -> u64 {
+    pub(in crate::core) fn since(&self, earlier: &Received) -> u64 {
         (self.client - earlier.client) + (self.recovery - earlier.recovery)
     }
 }
 
 /// Incarnation of an OSD: its address, and the epoch since which it is up.
-pub(super) type Incarnation = (EntityAddr, Epoch);
+pub(in crate::core) type Incarnation = (EntityAddr, Epoch);
 
 /// Returns whether `incarnation` is earlier than `other`. An OSD that was marked down and came up again without
 /// a restart is still the same incarnation.
-pub(super) fn is_before(incarnation: Incarnation, other: Incarnation) -> bool {
+pub(in crate::core) fn is_before(incarnation: Incarnation, other: Incarnation) -> bool {
     incarnation.0.nonce != other.0.nonce && incarnation.1 < other.1
 }
 
@@ -69,7 +69,7 @@ fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
             PeerMessage::Write { seq, header: *header, data: data.clone(), coded: coded.clone() }
         }
         PeerMessage::Durable { ref writes, .. } => {
-            PeerMessage::Durable { seq, writes: super::Durables::from_slice(writes) }
+            PeerMessage::Durable { seq, writes: crate::core::Durables::from_slice(writes) }
         }
         PeerMessage::Group { pgid, ref message, .. } => {
             PeerMessage::Group { seq, pgid, message: message.clone() }
@@ -81,7 +81,7 @@ fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
 
 /// State of a link's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Connection {
+pub(in crate::core) enum Connection {
     /// Not connected; the next attempt is at this time.
     Idle(Steady),
     /// Being established.
@@ -94,7 +94,7 @@ pub(super) enum Connection {
 
 /// Sender's side of a link.
 #[derive(Clone, Debug)]
-pub(super) struct Sender {
+pub(in crate::core) struct Sender {
     link: u64,
     pub connection: Connection,
     outboxes: [Outbox; LANES.len()],
@@ -195,7 +195,7 @@ impl Sender {
 
 /// Receiver's side of a link.
 #[derive(Clone, Debug)]
-pub(super) struct Receiver {
+pub(in crate::core) struct Receiver {
     /// Incarnation that sends.
     pub from: Incarnation,
     pub link: u64,
@@ -211,7 +211,7 @@ pub(super) struct Receiver {
 
 /// Place of a message in the order of its link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Arrival {
+pub(in crate::core) enum Arrival {
     /// The next one in order.
     Next,
     /// A duplicate.
@@ -266,9 +266,9 @@ impl Receiver {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Amount;
-    use super::super::fullness::FreeSpace;
     use super::*;
+    use crate::core::Amount;
+    use crate::core::space::fullness::FreeSpace;
     use cairn_pg::Body;
     use cairn_pg::Message;
     use cairn_types::PgId;

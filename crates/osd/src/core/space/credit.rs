@@ -23,13 +23,13 @@ use std::collections::VecDeque;
 const SAID_MAX: usize = 64;
 
 /// Index bytes by which small changes may exceed the limit of an announcement.
-pub(super) const OVERDRAFT_BYTES: u64 = 32 << 10;
+pub(in crate::core) const OVERDRAFT_BYTES: u64 = 32 << 10;
 /// Time for which small changes wait for a receiver without a reserve, milliseconds. Its usage may only be vague.
 const CLOSED_MS: u64 = 5_000;
 
 /// Space that a message may take in the receiver's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Price {
+pub(in crate::core) struct Price {
     /// The part that is counted along the link.
     pub counted: Amount,
     /// The rest.
@@ -55,7 +55,7 @@ pub struct Credit {
 
 /// Sender's side of the credit.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Spending {
+pub(in crate::core) struct Spending {
     told: Option<Credit>,
     /// All that was sent, with the surcharges of what is not acknowledged yet.
     sent: Amount,
@@ -121,7 +121,7 @@ impl Spending {
 
 /// Receiver's side of the credit.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Promises {
+pub(in crate::core) struct Promises {
     seq: u64,
     received: Amount,
     /// Announcements that may still be in force. Each has a lower limit than those before it.

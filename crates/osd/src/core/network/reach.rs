@@ -4,8 +4,8 @@
 //! would wait for it until it is found dead again, and so on. So it first has to reach another OSD over a
 //! network that carries links, or to try for some minutes.
 
-use super::peers::fallback;
-use super::{Attempt, ConnId, Effect};
+use crate::core::peers::fallback;
+use crate::core::{Attempt, ConnId, Effect};
 use cairn_core::Steady;
 use cairn_types::{EntityAddr, OsdMap};
 use cairn_wire::GoodbyeReason;
@@ -25,7 +25,7 @@ const DOUBLINGS_MAX: u32 = 5;
 
 /// Search for another OSD that can be reached.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reach {
+pub(in crate::core) struct Reach {
     /// Time at which the search is given up; `None` if there is none.
     until: Option<Steady>,
     /// Searches that were given up since an OSD was last reached, at most [`DOUBLINGS_MAX`].
