@@ -1,5 +1,6 @@
 //! `cairn`: the only binary. It is thin: the commands are in `cmd`, and all behaviour is in the crates.
 
+mod allocator;
 mod cmd;
 #[cfg(test)]
 mod command_reference;
@@ -10,7 +11,6 @@ mod routed_commands;
 mod version;
 
 use cairn_admin::local;
-use cairn_alloc as _;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
 

@@ -7,7 +7,7 @@ use super::session::block_on;
 use super::{Context, Format, print, print_json};
 use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::UnixSocket;
-use cairn_vhost::{Options, Server};
+use cairn_gateway::vhost::{Options, Server};
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, soon};
 use crate::users::{addresses, ask};
-use cairn_oidc::kit::{CLIENT_ID, CLIENT_SECRET, TestProvider};
+use cairn_api::oidc::kit::{CLIENT_ID, CLIENT_SECRET, TestProvider};
 use serde_json::json;
 
 #[test]

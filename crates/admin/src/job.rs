@@ -113,7 +113,7 @@ async fn drive(
             *checks = session.mon.node_stop_checks().await?;
         }
         let seen = look(session, plan.stops(), plan.needs_reports()).await?;
-        let now = cairn_clock::now().steady;
+        let now = cairn_net::clock::now().steady;
         let step = match job.next(plan, &seen, now) {
             Action::Step(step) => step,
             Action::Take => match lease.take(&seen).await? {

@@ -5,10 +5,12 @@
 //! The servers know nothing of the storage behind a [`BlockDevice`], which may be memory in a test.
 //!
 //! - [`nbd`]: the NBD server, over a unix socket or over TCP with TLS.
+//! - [`vhost`]: the vhost-user-blk server.
 //! - [`ImageDevice`]: a disk image of a cluster as such a device.
 //! - [`Gated`]: a device whose writes can be held back.
 //! - [`GuestDisk`]: the disk of a VM, which has limits and can move to another device.
 
+pub mod vhost;
 pub mod block;
 mod file;
 mod gated;

@@ -5,7 +5,7 @@ use crate::core::{Effect, Event, Mgr, Overview, Planned};
 use crate::metrics;
 use crate::recorder::{self, Question};
 use crate::{exporter, http, notices};
-use cairn_clock::Alarm;
+use cairn_net::clock::Alarm;
 use cairn_core::Core;
 use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANSWER, Reading, Request};
 use cairn_mon_client::console::send;
@@ -267,7 +267,7 @@ impl Driver {
                 Some(page) = pages.recv() => {
                     let page: tokio::sync::oneshot::Sender<String> = page;
                     // The HTTP client may have disconnected.
-                    let _ = page.send(metrics::render(&self.mgr, cairn_clock::now()));
+                    let _ = page.send(metrics::render(&self.mgr, cairn_net::clock::now()));
                 }
                 () = alarm.sleep_until(self.mgr.next_wakeup()) => self.handle(Mgr::tick(), &answer),
             }
@@ -355,7 +355,7 @@ impl Driver {
 
     fn handle(&mut self, event: Event, answer: &mpsc::Sender<Arc<Overview>>) {
         let mut effects = Vec::new();
-        self.mgr.handle(cairn_clock::now(), event, &mut effects);
+        self.mgr.handle(cairn_net::clock::now(), event, &mut effects);
         self.newest.send_replace(self.mgr.overview().cloned());
         self.ceph_since.send_replace(self.mgr.osd_map().and_then(|map| map.ceph_since));
         for effect in effects {

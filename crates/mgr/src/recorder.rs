@@ -49,13 +49,13 @@ pub(crate) async fn run(monitors: MonClient, file: Option<PathBuf>, mut question
     loop {
         tokio::select! {
             Some([samples, load_samples]) = news.recv() => {
-                figures.record(cairn_clock::now().wall, samples);
-                loads.record(cairn_clock::now().wall, load_samples);
+                figures.record(cairn_net::clock::now().wall, samples);
+                loads.record(cairn_net::clock::now().wall, load_samples);
             }
             question = questions.recv() => match question {
                 // Whoever asked may have gone.
                 Some((request, answer)) => {
-                    drop(answer.send(reply(&figures, &loads, &request, cairn_clock::now().wall)));
+                    drop(answer.send(reply(&figures, &loads, &request, cairn_net::clock::now().wall)));
                 }
                 None => break,
             },
@@ -116,7 +116,7 @@ async fn look(
     pools: &mut BTreeMap<PoolId, String>,
     nodes: &mut Vec<NodeStatus>,
 ) -> Result<[Vec<Sample>; 2], CallError> {
-    let is_new = |digest: &Digest| cairn_clock::now().wall.since_ms(digest.made) < DIGEST_AGE_MS_MAX;
+    let is_new = |digest: &Digest| cairn_net::clock::now().wall.since_ms(digest.made) < DIGEST_AGE_MS_MAX;
     let digest = monitors.digest().await?.filter(is_new);
     if is_report {
         *nodes = monitors.node_reports().await?;

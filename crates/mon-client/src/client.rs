@@ -203,7 +203,7 @@ impl Driver {
             endpoint,
             look_up: monitors.look_up,
             looking: None,
-            session: Session::new(monitors.addrs, random_u64(), cairn_clock::now().steady)
+            session: Session::new(monitors.addrs, random_u64(), cairn_net::clock::now().steady)
                 .with_fixed_monitors(monitors.is_fixed)
                 .with_own_addresses(own_addresses()),
             connecting: None,
@@ -254,7 +254,7 @@ impl Driver {
                     // continues.
                     Event::Delivered(epoch.unwrap_or_default())
                 }
-                () = cairn_clock::sleep_until(self.session.next_wakeup()) => Event::Tick,
+                () = cairn_net::clock::sleep_until(self.session.next_wakeup()) => Event::Tick,
             };
             self.handle(event);
         }
@@ -308,7 +308,7 @@ impl Driver {
     fn handle(&mut self, event: Event) {
         let (mut events, mut effects) = (VecDeque::from([event]), Vec::new());
         while let Some(event) = events.pop_front() {
-            self.session.handle(cairn_clock::now(), event, &mut effects);
+            self.session.handle(cairn_net::clock::now(), event, &mut effects);
             for effect in effects.drain(..) {
                 events.extend(self.carry_out(effect));
             }

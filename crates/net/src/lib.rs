@@ -8,8 +8,9 @@
 //! has its own bounded send queue. Received frames go to a [`Handler`] on the reading task or to a bounded
 //! channel. TCP with TLS 1.3 and QUIC are available behind the same interface ([`Carrier`]).
 //!
-//! `docs/internals/format/wire.md` describes the wire format.
+//! `docs/internals/format/wire.md` describes the wire format. [`clock`] has the time for the drivers of cores.
 
+pub mod clock;
 mod addresses;
 mod background;
 mod build;

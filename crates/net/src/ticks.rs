@@ -3,7 +3,7 @@
 //! To wake up costs an idle process more than the keep-alive itself. So the connections of a runtime share an alarm,
 //! which rings in the same rounds as those of the other processes of the machine.
 
-use cairn_clock::Alarm;
+use crate::clock::Alarm;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Ticks {
 async fn ring(rhythm: Rhythm, ticks: Arc<watch::Sender<()>>) {
     let mut alarm = Alarm::default();
     loop {
-        let mut round = cairn_clock::now().steady;
+        let mut round = crate::clock::now().steady;
         round.0 = round.0.saturating_sub(rhythm.phase.as_micros() as u64);
         tokio::select! {
             () = alarm.sleep_until(Some(round.next_round(rhythm.interval) + rhythm.phase)) => ticks.send_replace(()),

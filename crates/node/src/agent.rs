@@ -209,7 +209,7 @@ impl Task {
                     Some(input) => self.take(input),
                     None => return,
                 },
-                () = cairn_clock::sleep_until(self.core.next_wakeup()) => self.handle(Supervisor::tick()),
+                () = cairn_net::clock::sleep_until(self.core.next_wakeup()) => self.handle(Supervisor::tick()),
             }
         }
     }
@@ -239,7 +239,7 @@ impl Task {
                 let by_operator = is_held(self.launcher.layout(), &name);
                 if let Some(reason) = process.crash().filter(|_| !by_operator)
                     && let Err(error) =
-                        crate::crashes::save(self.launcher.layout(), &name, cairn_clock::now().wall, &reason)
+                        crate::crashes::save(self.launcher.layout(), &name, cairn_net::clock::now().wall, &reason)
                 {
                     tracing::error!(%name, %reason, %error, "cannot record a crash");
                 }
@@ -256,7 +256,7 @@ impl Task {
     fn handle_pending(&mut self) {
         let (mut effects, mut are_all_stopped) = (Vec::new(), false);
         while let Some(event) = self.pending.pop_front() {
-            self.core.handle(cairn_clock::now(), event, &mut effects);
+            self.core.handle(cairn_net::clock::now(), event, &mut effects);
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Start(name) => self.start(name),

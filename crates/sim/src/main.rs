@@ -1,6 +1,5 @@
 //! Runs clusters from seeds until something breaks.
 
-use cairn_alloc as _;
 use clap::Parser;
 use sim::canary::Canary;
 use sim::report::{COMMIT, Report, Totals};
@@ -12,6 +11,9 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs whole clusters from seeds and looks whether what must hold holds.
 #[derive(Parser)]

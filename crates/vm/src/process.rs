@@ -163,7 +163,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
                 driver.follow_changes();
                 None
             }
-            () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
+            () = cairn_net::clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
         };
         host.report_status(driver.status());
         if let Some(event) = event {
@@ -331,7 +331,7 @@ impl Driver {
 
     fn handle(&mut self, event: Event, host: &Host) {
         let mut effects = Vec::new();
-        self.guard.handle(cairn_clock::now(), event, &mut effects);
+        self.guard.handle(cairn_net::clock::now(), event, &mut effects);
         for effect in effects {
             if !matches!(effect, Effect::Admit { .. }) {
                 tracing::info!(?effect);

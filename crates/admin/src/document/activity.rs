@@ -28,7 +28,7 @@ pub struct Change {
 /// The entries of the audit log, the newest last. One that has begun a task has the outcome of that task.
 pub async fn read(mon: &MonClient) -> Result<Vec<Change>, CallError> {
     let (log, tasks) = (mon.activity().await?, mon.tasks(None).await?);
-    let all = operations::all(&log, &tasks, cairn_clock::now().wall);
+    let all = operations::all(&log, &tasks, cairn_net::clock::now().wall);
     let mut by_key: BTreeMap<String, Operation> = all.into_iter().map(|it| (it.key.clone(), it)).collect();
     let changes = log.entries.iter().filter_map(|(id, entry)| {
         let Operation { user: who, command, state, detail, .. } = by_key.remove(&entry_key(*id))?;

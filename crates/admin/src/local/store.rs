@@ -168,7 +168,7 @@ pub fn memory(own: &OsdConf) -> Memory {
     });
     Memory {
         store_bytes: len.unwrap_or(own.store_bytes),
-        machine_bytes: cairn_node::load::report(cairn_clock::now().wall).memory_bytes,
+        machine_bytes: cairn_node::load::report(cairn_net::clock::now().wall).memory_bytes,
         target_bytes: own.memory_target_bytes,
         read_cache_bytes: own.read_cache_bytes,
         index_cache_bytes: own.index_cache_bytes,

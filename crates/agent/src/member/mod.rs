@@ -121,7 +121,7 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
                 }
                 Update::Config { .. } | Update::Lease(_) | Update::Schedules => continue,
             },
-            () = cairn_clock::sleep_until(driver.core.next_wakeup()) => Member::tick(),
+            () = cairn_net::clock::sleep_until(driver.core.next_wakeup()) => Member::tick(),
         };
         driver.handle(event);
     }
@@ -158,7 +158,7 @@ impl Driver {
 
     fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.core.handle(cairn_clock::now(), event, &mut effects);
+        self.core.handle(cairn_net::clock::now(), event, &mut effects);
         effects.into_iter().for_each(|effect| self.carry_out(effect));
         if self.has_osd_maps != self.core.needs_osd_maps() {
             self.subscribe();

@@ -39,7 +39,7 @@ impl Reporter {
             load: Some(self.meter.load(layout)),
             best_cpu: Handle::current().block_on(self.probe.best_cpu()),
             guest_features: Handle::current().block_on(self.probe.guest_features()),
-            ..cairn_node::load::report(cairn_clock::now().wall)
+            ..cairn_node::load::report(cairn_net::clock::now().wall)
         }
     }
 }

@@ -83,7 +83,7 @@ async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyh
                     }
                 }
             }
-            () = cairn_clock::sleep_until(driver.core.next_wakeup()) => Scheduler::tick(),
+            () = cairn_net::clock::sleep_until(driver.core.next_wakeup()) => Scheduler::tick(),
         };
         driver.handle(event).await;
     }
@@ -113,7 +113,7 @@ impl Driver {
 
     async fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.core.handle(cairn_clock::now(), event, &mut effects);
+        self.core.handle(cairn_net::clock::now(), event, &mut effects);
         for effect in effects {
             let (mon, connections) = (self.session.mon.clone(), self.connections.clone());
             let events = self.events.clone();

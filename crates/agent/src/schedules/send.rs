@@ -82,7 +82,7 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
             if matches!(error.code(), ErrorCode::NOSPC | ErrorCode::DQUOT)
                 && may_prune
                 && let Ok(Some(mirror)) = image::mirror_of(&cluster, &from, name, &to).await
-                && let Err(error) = thin(&to, &mirror, &snaps, &send.keep, cairn_clock::now().wall).await
+                && let Err(error) = thin(&to, &mirror, &snaps, &send.keep, cairn_net::clock::now().wall).await
             {
                 tracing::info!(image = %send.image, to = %send.to, %error, "cannot remove old snapshots");
             }

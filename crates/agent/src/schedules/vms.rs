@@ -26,10 +26,10 @@ pub async fn serve(mon: MonClient, options: ClientOptions, mut schedules: watch:
         let event = tokio::select! {
             Some(Ok(ended)) = running.join_next() => ended,
             Ok(()) = schedules.changed() => Event::Schedules(schedules.borrow_and_update().clone()),
-            () = cairn_clock::sleep_until(core.next_wakeup()) => VmScheduler::tick(),
+            () = cairn_net::clock::sleep_until(core.next_wakeup()) => VmScheduler::tick(),
         };
         let mut runs = Vec::new();
-        core.handle(cairn_clock::now(), event, &mut runs);
+        core.handle(cairn_net::clock::now(), event, &mut runs);
         for run in runs {
             running.spawn(carry_out(mon.clone(), options.clone(), run));
         }

@@ -71,7 +71,7 @@ fn stamp(dir: &Path) -> [Option<Vec<u8>>; 2] {
 fn is_fresh(path: &Path) -> bool {
     let fresh =
         cairn_conf::lifetime(path).map(|valid| valid.start..valid.start.plus_ms(AGE_MAX.as_millis() as u64));
-    fresh.is_ok_and(|fresh| fresh.contains(&cairn_clock::now().wall))
+    fresh.is_ok_and(|fresh| fresh.contains(&cairn_net::clock::now().wall))
 }
 
 fn make(path: &Path, name: &str, address: IpAddr, now: SystemTime) -> anyhow::Result<()> {

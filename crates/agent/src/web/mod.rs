@@ -92,7 +92,7 @@ async fn run(conf: &Path, dir: &Path, name: &str, listen: SocketAddr) -> anyhow:
 
 /// Keeps the accounts up to date.
 async fn follow(mon: MonClient, accounts: Arc<Accounts>, is_used: watch::Sender<bool>) {
-    let mut alarm = cairn_clock::Alarm::default();
+    let mut alarm = cairn_net::clock::Alarm::default();
     loop {
         match update(&mon, &accounts).await {
             Ok(()) => {
@@ -126,7 +126,7 @@ async fn update(mon: &MonClient, accounts: &Accounts) -> Result<(), CallError> {
 
 /// Says who sends a request, and shows the screen for signing in to whom nobody knows.
 async fn identify(State(accounts): State<Arc<Accounts>>, mut request: Request, next: Next) -> Response {
-    match accounts.identify(request.headers(), cairn_clock::now().wall) {
+    match accounts.identify(request.headers(), cairn_net::clock::now().wall) {
         Some(identity) => drop(request.extensions_mut().insert(identity)),
         None if ui::is_screen(request.uri().path()) => {
             // All behind `next=` is where they wanted to go.

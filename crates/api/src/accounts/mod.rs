@@ -18,7 +18,7 @@ use cairn_admin::passwords::{TOKEN_PREFIX, hash_token};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
-use cairn_oidc::{Attempt, Client, Options, Provider};
+use crate::oidc::{Attempt, Client, Options, Provider};
 use cairn_types::{Fsid, Timestamp};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};

@@ -64,7 +64,7 @@ async fn newest_operations(
 ) -> Result<Json<Vec<Operation>>, Problem> {
     let (log, tasks) = tokio::try_join!(cluster.mon.activity(), cluster.mon.tasks(None))?;
     let (mut all, sees_others) =
-        (operations::all(&log, &tasks, cairn_clock::now().wall), sees(&caller, "/tasks"));
+        (operations::all(&log, &tasks, cairn_net::clock::now().wall), sees(&caller, "/tasks"));
     all.retain(|it| (sees_others || it.user == caller.name) && is_shown(&caller, &it.command));
     all.truncate(last.unwrap_or(usize::MAX));
     Ok(Json(all))
@@ -79,7 +79,7 @@ async fn stop_operation(
     caller: Identity,
     Path(run): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    let all = operations::all(&cluster.mon.activity().await?, &[], cairn_clock::now().wall);
+    let all = operations::all(&cluster.mon.activity().await?, &[], cairn_net::clock::now().wall);
     let found = all.into_iter().find(|it| it.run.as_ref() == Some(&run)).zip(run.parse().ok());
     let (Operation { user, .. }, run) =
         found.ok_or_else(|| Refused::Missing("no such action runs: it may have ended".to_owned()))?;

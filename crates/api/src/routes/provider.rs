@@ -15,7 +15,7 @@ use axum::http::header::{HOST, LOCATION, SET_COOKIE};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use cairn_mon_api::users::{GROUPS_PER_USER_MAX, UserCommand, UserMap};
-use cairn_oidc::{Attempt, Client, Person};
+use crate::oidc::{Attempt, Client, Person};
 use cairn_types::ShellWord;
 use serde::Serialize;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ async fn finish(
     let person = person.map_err(|why| refused(&client, &why))?;
     let name = admit(&cluster, person).await?;
     tracing::info!(user = name, "signed in by the provider of identities");
-    let cookie = accounts.cookie(&name, cairn_clock::now().wall).ok_or_else(|| {
+    let cookie = accounts.cookie(&name, cairn_net::clock::now().wall).ok_or_else(|| {
         let why = "this machine has only begun to sign people in: try again in a few seconds";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
     })?;

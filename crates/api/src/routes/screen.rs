@@ -130,7 +130,7 @@ impl Viewer {
     /// Whether they still have the right. Sessions end, and roles change.
     fn may_type(&self) -> bool {
         self.accounts.as_ref().is_none_or(|accounts| {
-            let identity = accounts.identify(&self.headers, cairn_clock::now().wall);
+            let identity = accounts.identify(&self.headers, cairn_net::clock::now().wall);
             identity.is_some_and(|identity| {
                 self.part
                     .as_ref()

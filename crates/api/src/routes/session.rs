@@ -50,7 +50,7 @@ async fn sign_in(
     Json(SignIn { name, password }): Json<SignIn>,
 ) -> Result<Response, Problem> {
     let address = address(from);
-    let cookie = accounts(&cluster)?.sign_in(&name, password, address, cairn_clock::now().wall).await?;
+    let cookie = accounts(&cluster)?.sign_in(&name, password, address, cairn_net::clock::now().wall).await?;
     tracing::info!(user = name, %address, "signed in");
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
@@ -61,7 +61,7 @@ async fn sign_out(State(cluster): State<Cluster>, headers: HeaderMap) -> Result<
     let accounts = accounts(&cluster)?;
     // The browser forgets its ticket also if the monitors do not answer.
     let forget = [(SET_COOKIE, accounts.sign_out())];
-    let Some((name, since)) = accounts.sign_in_of(&headers, cairn_clock::now().wall) else {
+    let Some((name, since)) = accounts.sign_in_of(&headers, cairn_net::clock::now().wall) else {
         return Ok((StatusCode::NO_CONTENT, forget).into_response());
     };
     Ok((forget, cluster.end_sign_in(name, since).await.map(|()| StatusCode::NO_CONTENT)).into_response())
@@ -97,7 +97,7 @@ async fn set_own_password(
     let command = format!("cairn user passwd {}", ShellWord(&name));
     let set = UserCommand::SetPassword { name: name.clone(), password: hash(Secret(new)).await? };
     cluster.change_users(&caller, &command, set).await?;
-    let cookie = accounts.cookie(&name, cairn_clock::now().wall).unwrap_or_else(|| accounts.sign_out());
+    let cookie = accounts.cookie(&name, cairn_net::clock::now().wall).unwrap_or_else(|| accounts.sign_out());
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 

@@ -100,7 +100,7 @@ impl Task {
             };
             if let Some(at) = at.filter(|_| timer.is_elapsed() || set_to != at) {
                 set_to = Some(at);
-                timer.as_mut().reset(Instant::now() + cairn_clock::left(at));
+                timer.as_mut().reset(Instant::now() + cairn_net::clock::left(at));
             }
             let event = tokio::select! {
                 () = shared.wake.notified() => continue,
@@ -122,7 +122,7 @@ impl Driver {
     /// Handles inputs. The driver is dropped if the client stops, and if its core panics.
     pub(super) fn run(slot: &mut Option<Box<Driver>>, inputs: impl Iterator<Item = Input>) {
         let Some(mut driver) = slot.take() else { return };
-        let now = cairn_clock::now();
+        let now = cairn_net::clock::now();
         inputs.for_each(|input| driver.take(now, input));
         // A timer that is too early costs one tick. To move it with each operation would cost more.
         if let Some(at) = driver.core.next_wakeup().filter(|at| driver.armed.is_none_or(|armed| *at < armed))

@@ -29,7 +29,7 @@ pub(crate) type Newest = watch::Receiver<Option<Arc<Overview>>>;
 /// Sends notices until it is dropped. What is being sent then is sent again by the next mgr.
 pub(crate) async fn run(monitors: MonClient, mgr: String, newest: Newest) {
     let mut notifier = Notifier::default();
-    let mut alarm = cairn_clock::Alarm::default();
+    let mut alarm = cairn_net::clock::Alarm::default();
     loop {
         alarm.sleep_until_round(INTERVAL).await;
         let overview = newest.borrow().clone();
@@ -53,14 +53,14 @@ async fn round(
 ) -> Result<(), CallError> {
     let mgr = || mgr.to_owned();
     let mut map = read(monitors, mgr()).await?;
-    let events = notifier.next_notice(cairn_clock::now(), &map, overview);
+    let events = notifier.next_notice(cairn_net::clock::now(), &map, overview);
     if !events.is_empty() {
         monitors
             .change(Request::Notice(NoticeCommand::Record { mgr: mgr(), after: map.last_id, events }))
             .await?;
         map = read(monitors, mgr()).await?;
     }
-    let mut sending = send_all(overview.status.fsid, messages(cairn_clock::now().wall, &map));
+    let mut sending = send_all(overview.status.fsid, messages(cairn_net::clock::now().wall, &map));
     while let Some(sent) = sending.join_next().await {
         let Ok((name, id, outcome)) = sent else { continue };
         if outcome.is_ok() {

@@ -17,12 +17,12 @@ pub(crate) async fn run(monitors: MonClient, fsid: Fsid, mgr: EntityName, path: 
     let monitors = monitors.with_timeout(QUERY_TIMEOUT);
     let mut file = StateFile::load(path);
     let mut watch = QuorumWatch::new(mgr.clone(), file.kept.clone());
-    let mut alarm = cairn_clock::Alarm::default();
+    let mut alarm = cairn_net::clock::Alarm::default();
     loop {
         let read = refresh(&monitors, mgr.id(), &mut watch.kept).await;
         // A refusal is an answer: the mgr of a removed machine must raise no alarm.
         let is_silent = matches!(read, Err(CallError::TimedOut { .. } | CallError::Unreachable { .. }));
-        let messages = watch.observe(cairn_clock::now(), !is_silent);
+        let messages = watch.observe(cairn_net::clock::now(), !is_silent);
         file.save(&watch.kept).await;
         let mut sending = super::send_all(fsid, messages);
         while let Some(sent) = sending.join_next().await {

@@ -146,7 +146,7 @@ impl Driver {
     /// Runs until `stop` completes or the monitor ends by itself.
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), MonError> {
         let mut stop = pin!(stop);
-        let mut alarm = cairn_clock::Alarm::default();
+        let mut alarm = cairn_net::clock::Alarm::default();
         self.handle(Event::Tick);
         let (name, host) = (self.name.clone(), cairn_net::host_name());
         self.handle(Event::Connected(Process { name, host, build: cairn_net::own_build() }));
@@ -207,7 +207,7 @@ impl Driver {
 
     fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.monitor.handle(cairn_clock::now(), event, &mut effects);
+        self.monitor.handle(cairn_net::clock::now(), event, &mut effects);
         for effect in effects {
             self.carry_out(effect);
         }

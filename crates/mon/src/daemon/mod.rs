@@ -172,7 +172,7 @@ pub async fn run(options: MonOptions, stop: impl Future<Output = ()>) -> Result<
         mon_map,
         listen: Some(listen.published),
     };
-    let monitor = Monitor::start(setup, cairn_clock::now())?;
+    let monitor = Monitor::start(setup, cairn_net::clock::now())?;
     let ended = Driver::new(monitor, &own, endpoint.clone(), storage, hints)?.run(stop).await;
     // From here on another process may use the files.
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.close()).await;

@@ -102,7 +102,7 @@ impl Entities for OfMonitors {
                 node.report?.time.plus_ms(node.silent_ms),
             ))
         });
-        let (now, times) = (cairn_clock::now().wall, leader.into_iter().chain(reported));
+        let (now, times) = (cairn_net::clock::now().wall, leader.into_iter().chain(reported));
         Ok(times.map(|(machine, time)| Clock { machine, difference_ms: time.0.abs_diff(now.0) }).collect())
     }
 

@@ -56,7 +56,7 @@ impl Env for System {
     type Listener = JoinSet<()>;
 
     fn now(&self) -> Now {
-        cairn_clock::now()
+        cairn_net::clock::now()
     }
 
     async fn sleep(&self, length: Duration) {

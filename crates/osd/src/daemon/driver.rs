@@ -103,7 +103,7 @@ impl Driver {
         let probes = Probes::new(store.handle().clone());
         let disk = Some(Disk::new(store, store_task.clone(), writer));
         let removing = setup.removing.clone();
-        let osd = Osd::new(cairn_clock::now(), setup, config)?;
+        let osd = Osd::new(cairn_net::clock::now(), setup, config)?;
         let mut ceph = CephOutlets::default();
         osd.map().into_iter().for_each(|map| ceph.follow(&[], map));
         let inner = Inner {
@@ -148,7 +148,7 @@ impl Driver {
         tasks.spawn(shared.clone().drive_store(self.store_task.clone(), ring));
         let own = shared.clone();
         tasks.spawn(async move {
-            let mut alarm = cairn_clock::Alarm::default();
+            let mut alarm = cairn_net::clock::Alarm::default();
             loop {
                 let at = own.arm();
                 tokio::select! {
@@ -308,7 +308,7 @@ impl Shared {
             return;
         }
         let mut effects = std::mem::take(&mut inner.effects);
-        inner.osd.handle(cairn_clock::now(), event, &mut effects);
+        inner.osd.handle(cairn_net::clock::now(), event, &mut effects);
         for effect in effects.drain(..) {
             self.carry_out(inner, effect);
         }

@@ -12,7 +12,7 @@ use cairn_gateway::{GuestDisk, Limits, PoolDisk};
 use cairn_ha::Halt;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{Disk, IoLimits};
-use cairn_vhost::Hold;
+use cairn_gateway::vhost::Hold;
 use futures_util::FutureExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -51,7 +51,7 @@ impl Drive {
         let (path, stopped) = (drives.run.file(&name), stopped.map(drop).boxed());
         let (holds, server) = if is_vhost(hardware, disk) {
             // The same behaviour as QEMU gives to a disk with NBD.
-            let options = cairn_vhost::Options {
+            let options = cairn_gateway::vhost::Options {
                 image: image.info().name,
                 serial: name.clone(),
                 physical_block_bytes: hardware.physical_block_bytes(),
@@ -60,7 +60,7 @@ impl Drive {
                 detects_zeroes: true,
                 shown_bytes: Some(shown.clone()),
             };
-            let server = cairn_vhost::Server::new(device.clone(), options);
+            let server = cairn_gateway::vhost::Server::new(device.clone(), options);
             (Some(server.holds()), server.spawn_guest(UnixSocket::bind(&path)?, stopped))
         } else {
             let export = Export {

@@ -246,8 +246,8 @@ async fn keep(names: Vec<String>, mut changes: mpsc::UnboundedReceiver<Change>) 
                 Some(change) => Some(change),
                 None => return,
             },
-            () = cairn_clock::sleep_until(renewal) => None,
-            _ = checks.tick(), if !ports.names.is_empty() && wanted > cairn_clock::now().steady => {
+            () = cairn_net::clock::sleep_until(renewal) => None,
+            _ = checks.tick(), if !ports.names.is_empty() && wanted > cairn_net::clock::now().steady => {
                 // A table that was restored has no entries.
                 if has_failed || !ports.are_admitted() {
                     entered = Steady(0);
@@ -267,7 +267,7 @@ async fn keep(names: Vec<String>, mut changes: mpsc::UnboundedReceiver<Change>) 
             Some(Change::Announce(qmp)) => drop(tokio::spawn(announce(qmp))),
             None => {}
         }
-        let now = cairn_clock::now().steady;
+        let now = cairn_net::clock::now().steady;
         if wanted > entered && entered <= now + RENEW_BEFORE {
             let admitted = ports.admit(wanted);
             if !has_failed && let Err(error) = &admitted {
@@ -309,7 +309,7 @@ impl Admission {
     fn admit(&mut self, until: Steady) -> io::Result<()> {
         let mut margin = MARGIN_MIN;
         loop {
-            let begun = cairn_clock::now().steady;
+            let begun = cairn_net::clock::now().steady;
             let left = until.since(begun).saturating_sub(margin);
             // To the kernel, 0 ms means for ever.
             if left.as_millis() == 0 {
@@ -321,7 +321,7 @@ impl Admission {
                 vec![Element::Add(port, left), Element::Remove(port), Element::Add(port, left)]
             })?;
             // This process or the machine may have paused before the kernel counted.
-            let took = cairn_clock::now().steady.since(begun);
+            let took = cairn_net::clock::now().steady.since(begun);
             if took <= margin {
                 return Ok(());
             }

@@ -11,7 +11,7 @@ const MEMORY_PERCENT: u64 = 80;
 const WITH_OSDS_PERCENT: u64 = 90;
 
 pub fn read(layout: &Layout, findings: &Findings) -> Capacity {
-    let memory_bytes = cairn_node::load::report(cairn_clock::now().wall).memory_bytes;
+    let memory_bytes = cairn_node::load::report(cairn_net::clock::now().wall).memory_bytes;
     // Local nodes share the memory, and two of them take over the VMs of the third.
     let memory_bytes = if layout.local_cluster().is_some() { memory_bytes / 2 } else { memory_bytes };
     // Machines without QEMU only store data.

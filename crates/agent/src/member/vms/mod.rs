@@ -114,9 +114,9 @@ async fn run(
             host::reconcile(layout, findings).context("cannot watch the network of this machine")?;
         }
         let wake_at = driver.core.next_wakeup();
-        stops.set_free(driver.core.may_stop(cairn_clock::now().steady));
+        stops.set_free(driver.core.may_stop(cairn_net::clock::now().steady));
         tokio::select! {
-            () = cairn_clock::sleep_until(wake_at) => driver.handle(Agent::tick()),
+            () = cairn_net::clock::sleep_until(wake_at) => driver.handle(Agent::tick()),
             Some((by, answer)) = answers.recv() => {
                 driver.links.answered(by);
                 driver.handle(Event::Answer(answer));
@@ -176,7 +176,7 @@ impl Driver {
 
     fn dispatch(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.core.handle(cairn_clock::now(), event, &mut effects);
+        self.core.handle(cairn_net::clock::now(), event, &mut effects);
         effects.into_iter().for_each(|effect| self.carry_out(effect));
     }
 

@@ -55,7 +55,7 @@ pub async fn run(
                     format!("there are {SCHEDULES_MAX} schedules: remove one first"),
                 ));
             }
-            records::add(&io, kind, &Schedule { added: cairn_clock::now().wall, ..schedule })
+            records::add(&io, kind, &Schedule { added: cairn_net::clock::now().wall, ..schedule })
                 .await
                 .map_err(failed)?;
             (Value::Null, Some(io.id()))
@@ -195,7 +195,7 @@ impl View<'_> {
     }
 
     async fn runs(&self, level: Option<&Level>) -> Result<Value, Refusal> {
-        let (now, mut all) = (cairn_clock::now().wall, Vec::new());
+        let (now, mut all) = (cairn_net::clock::now().wall, Vec::new());
         for io in self.namespaces(level, PoolAccess::Read).await? {
             let schedules = records::schedules_for(&io).await.map_err(failed)?;
             all.extend(schedules.iter().map(|schedule| schedule.next_after(now)).min().map(|time| {

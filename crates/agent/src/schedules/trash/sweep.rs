@@ -33,7 +33,7 @@ impl Sweep {
         let tasks = records::read::<Task>(io, TASKS).await?.into_iter();
         let mut tasks: BTreeMap<_, _> =
             tasks.map(|task| ((task.image.clone(), task.removed), task)).collect();
-        let (schedules, now) = (records::schedules_for(io).await?, cairn_clock::now().wall);
+        let (schedules, now) = (records::schedules_for(io).await?, cairn_net::clock::now().wall);
         for schedule in &schedules {
             self.again_within(Duration::from_millis(schedule.next_after(now).since_ms(now)));
         }

@@ -254,6 +254,6 @@ impl Shared {
 impl View {
     fn grant<'a>(&self, client: &'a Client) -> Option<Grant<'a>> {
         let secret = self.services.osd.ticket_secret()?;
-        Some(Grant { secret, client, now: cairn_clock::now().wall, entropy: random_bytes() })
+        Some(Grant { secret, client, now: cairn_net::clock::now().wall, entropy: random_bytes() })
     }
 }

@@ -118,7 +118,7 @@ fn an_expired_machine_is_renewed_unless_it_was_removed() {
             (member(&dir, &layout, &cluster, 4, 5).await, member(&dir, &layout, &cluster, 5, 5).await);
         kept.set_monitors(&[machine(9).at(1).first]).unwrap();
         assert_eq!(renew(&kept).await.unwrap(), [name("client.n4")]);
-        assert!(own::due(&kept, None, cairn_clock::now().wall).unwrap().is_empty());
+        assert!(own::due(&kept, None, cairn_net::clock::now().wall).unwrap().is_empty());
         assert_eq!(ClientConf::load(&kept.client_conf()).unwrap().monitors, [machine(1).at(1).first]);
         cluster.change(AuthCommand::Revoke { name: name("client.n5") }).await.unwrap();
         assert!(renew(&removed).await.unwrap_err().to_string().contains("was removed"));

@@ -1,5 +1,3 @@
-//! Internal to cairn's daemons and commands; not a library for other programs.
-//!
 //! The clocks of a process, for the drivers of cores.
 
 mod alarm;

@@ -64,7 +64,7 @@ impl TestProvider {
         let mut server = Server {
             issuer: issuer.clone(),
             next: next.clone(),
-            rsa: RsaKeyPair::from_pkcs8(include_bytes!("../data/test-rsa.pk8")).expect("a key"),
+            rsa: RsaKeyPair::from_pkcs8(include_bytes!("data/test-rsa.pk8")).expect("a key"),
             ecdsa: EcdsaKeyPair::from_pkcs8(kind, ecdsa.as_ref()).expect("a key"),
             random,
             asked: HashMap::new(),

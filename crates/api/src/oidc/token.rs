@@ -1,6 +1,6 @@
 //! Checks of the token that says who has signed in.
 
-use crate::{Provider, person};
+use crate::oidc::{Provider, person};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! Ranges of the guest's memory as one sequence of bytes. A guest may split a request anywhere.
 
-use crate::memory::Ram;
+use crate::vhost::memory::Ram;
 use smallvec::SmallVec;
 use vm_memory::{Bytes, GuestAddress, GuestMemory, Permissions};
 

@@ -3,12 +3,12 @@
 mod disk;
 mod guest;
 
-use crate::engine::BYTES_MAX;
-use crate::memory::shared_file;
-use crate::message::CONFIG_CHANGE;
-use crate::message::code::*;
-use crate::session::LOG_ALL;
-use crate::{Hold, Options};
+use crate::vhost::engine::BYTES_MAX;
+use crate::vhost::memory::shared_file;
+use crate::vhost::message::CONFIG_CHANGE;
+use crate::vhost::message::code::*;
+use crate::vhost::session::LOG_ALL;
+use crate::vhost::{Hold, Options};
 use guest::*;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;

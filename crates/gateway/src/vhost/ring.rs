@@ -1,8 +1,8 @@
 //! A running virtqueue.
 
-use crate::config::QUEUE_LEN_MAX;
-use crate::inflight::Record;
-use crate::memory::Ram;
+use crate::vhost::config::QUEUE_LEN_MAX;
+use crate::vhost::inflight::Record;
+use crate::vhost::memory::Ram;
 use std::sync::atomic::Ordering;
 use virtio_bindings::virtio_ring::VRING_AVAIL_F_NO_INTERRUPT;
 use virtio_queue::{DescriptorChain, Error, Queue, QueueOwnedT, QueueT};

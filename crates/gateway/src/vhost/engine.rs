@@ -1,10 +1,10 @@
 //! Moves requests from the queues to the disk, and answers back. It has no socket and no clock.
 
-use crate::config::Options;
-use crate::memory::Ram;
-use crate::request::{Request, Status};
-use crate::ring::Ring;
-use cairn_gateway::{BlockDevice, IoError, Segment};
+use crate::vhost::config::Options;
+use crate::vhost::memory::Ram;
+use crate::vhost::request::{Request, Status};
+use crate::vhost::ring::Ring;
+use crate::{BlockDevice, IoError, Segment};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;

@@ -1,7 +1,4 @@
-//! Internal to cairn's daemons and commands; not a library for other programs.
-//!
-//! The allocator of the program. Its entry points are compiled where it is declared, and `--release` does not
-//! optimise the program's own crate.
+//! The allocator of the program.
 
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};

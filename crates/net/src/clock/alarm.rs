@@ -3,7 +3,7 @@
 //! A timer of tokio wakes its thread twice if it is more than 64 ms away, since it has to move to a finer wheel first.
 //! It also rounds to milliseconds since the start of its runtime, so that no two threads wake up together.
 
-use crate::steady;
+use crate::clock::steady;
 use cairn_core::Steady;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
@@ -35,7 +35,7 @@ impl Alarm {
         let at = at.max(self.rang_at.plus_ms(PAUSE_MIN_MS));
         if self.ring_at(at).await.is_err() {
             // The process may be out of file descriptors.
-            crate::sleep_until(Some(at)).await;
+            crate::clock::sleep_until(Some(at)).await;
         }
         self.rang_at = steady();
     }

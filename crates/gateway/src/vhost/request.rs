@@ -3,10 +3,10 @@
 //! The guest can change its memory at any time. So descriptors and headers are read once, and data is copied before the
 //! storage computes checksums of it.
 
-use crate::buffers::{BadBuffer, Buffers, ZEROS};
-use crate::config::{CLEAR_SECTORS_MAX, Options, QUEUE_LEN_MAX, SECTOR_BYTES};
-use crate::memory::Ram;
-use cairn_gateway::{BlockDevice, BlockInfo, IoError, Segment, Zeroing};
+use crate::vhost::buffers::{BadBuffer, Buffers, ZEROS};
+use crate::vhost::config::{CLEAR_SECTORS_MAX, Options, QUEUE_LEN_MAX, SECTOR_BYTES};
+use crate::vhost::memory::Ram;
+use crate::{BlockDevice, BlockInfo, IoError, Segment, Zeroing};
 use virtio_bindings::virtio_blk::*;
 use virtio_queue::DescriptorChain;
 use vm_memory::{Bytes, GuestAddress, GuestMemory, Permissions};

@@ -1,5 +1,3 @@
-//! Internal to cairn's daemons and commands; not a library for other programs.
-//!
 //! A vhost-user-blk server: it takes a guest's disk requests straight from the guest's memory.
 //!
 //! The *frontend*, usually QEMU, hands over that memory and the virtqueues through a unix socket. The protocol is

@@ -1,11 +1,11 @@
 //! The server of one disk: serves one frontend after the other.
 
-use crate::config::Options;
-use crate::engine::Hold;
-use crate::session::{Session, TICK};
-use cairn_gateway::nbd::UnixSocket;
-use cairn_gateway::nbd::server::STOP_GRACE;
-use cairn_gateway::{BlockDevice, GuestDisk, PoolDisk};
+use crate::vhost::config::Options;
+use crate::vhost::engine::Hold;
+use crate::vhost::session::{Session, TICK};
+use crate::nbd::UnixSocket;
+use crate::nbd::server::STOP_GRACE;
+use crate::{BlockDevice, GuestDisk, PoolDisk};
 use futures_util::future::BoxFuture;
 use std::future::poll_fn;
 use std::sync::Arc;

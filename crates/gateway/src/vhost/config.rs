@@ -2,7 +2,7 @@
 //!
 //! A guest migrates between releases with what it has negotiated. So a new feature needs a new option.
 
-use cairn_gateway::BlockInfo;
+use crate::BlockInfo;
 use std::mem::offset_of;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

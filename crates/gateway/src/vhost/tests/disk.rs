@@ -1,7 +1,7 @@
 //! A disk in memory that can be full, broken or slow.
 
 use bytes::Bytes;
-use cairn_gateway::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
+use crate::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 #[derive(Default)]

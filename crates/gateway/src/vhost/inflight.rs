@@ -4,8 +4,8 @@
 //! server, in case this one is killed. For each queue it has: 6 bytes of magic, the index of the used ring (u16), and
 //! one byte for each descriptor, which is 1 if an open request begins there.
 
-use crate::config::QUEUE_LEN_MAX;
-use crate::memory::shared_file;
+use crate::vhost::config::QUEUE_LEN_MAX;
+use crate::vhost::memory::shared_file;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

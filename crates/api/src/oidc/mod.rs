@@ -1,5 +1,3 @@
-//! Internal to cairn's daemons and commands; not a library for other programs.
-//!
 //! Sign-in by OpenID Connect: the authorization code flow with PKCE.
 //!
 //! A browser is sent to the provider with [`Client::begin`], and comes back with a code. [`Client::finish`]
@@ -11,7 +9,7 @@
 //! | address and groups from the claims; without I/O | `person` |
 //! | a provider for tests | `kit` |
 
-#[cfg(feature = "kit")]
+#[cfg(any(test, feature = "kit"))]
 pub mod kit;
 mod person;
 mod token;

@@ -1,12 +1,12 @@
 //! The body of the fuzz target `virtio_queue`.
 
-use crate::config::Options;
-use crate::engine::Engine;
-use crate::inflight::Record;
-use crate::memory::{Memory, Span, shared_file};
-use crate::request::STEP_BYTES;
-use crate::ring::{Layout, Ring};
-use cairn_gateway::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
+use crate::vhost::config::Options;
+use crate::vhost::engine::Engine;
+use crate::vhost::inflight::Record;
+use crate::vhost::memory::{Memory, Span, shared_file};
+use crate::vhost::request::STEP_BYTES;
+use crate::vhost::ring::{Layout, Ring};
+use crate::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 use vm_memory::bitmap::Bitmap;

@@ -1,6 +1,6 @@
 //! Who has signed in, by the claims of a token or of the userinfo endpoint.
 
-use crate::{Options, Person, Provider};
+use crate::oidc::{Options, Person, Provider};
 use serde_json::{Map, Value};
 
 pub type Claims = Map<String, Value>;
