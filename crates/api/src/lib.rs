@@ -16,11 +16,11 @@
 //! The API trusts the [`Identity`] in a request's extensions. Whoever serves the [`router`] puts it there, after
 //! it has checked who asks. Requests without one are refused.
 
-pub mod oidc;
 pub mod accounts;
 mod cluster;
 mod figures;
 mod identity;
+pub mod oidc;
 mod problem;
 mod rights;
 mod routes;

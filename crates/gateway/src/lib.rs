@@ -10,13 +10,13 @@
 //! - [`Gated`]: a device whose writes can be held back.
 //! - [`GuestDisk`]: the disk of a VM, which has limits and can move to another device.
 
-pub mod vhost;
 pub mod block;
 mod file;
 mod gated;
 mod guest;
 mod image;
 pub mod nbd;
+pub mod vhost;
 
 pub use block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
 pub use file::FileDevice;

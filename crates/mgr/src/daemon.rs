@@ -5,11 +5,11 @@ use crate::core::{Effect, Event, Mgr, Overview, Planned};
 use crate::metrics;
 use crate::recorder::{self, Question};
 use crate::{exporter, http, notices};
-use cairn_net::clock::Alarm;
 use cairn_core::Core;
 use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANSWER, Reading, Request};
 use cairn_mon_client::console::send;
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
+use cairn_net::clock::Alarm;
 use cairn_net::{BindError, Config, Connection, Delivery, Endpoint, Identity, Incoming, Listen, Receive};
 use cairn_types::{
     EntityAddr, EntityKind, EntityName, Epoch, KeyHash, OsdId, OsdMap, OsdMapIncremental, OsdReport, Rights,

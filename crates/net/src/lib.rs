@@ -10,11 +10,11 @@
 //!
 //! `docs/internals/format/wire.md` describes the wire format. [`clock`] has the time for the drivers of cores.
 
-pub mod clock;
 mod addresses;
 mod background;
 mod build;
 mod carrier;
+pub mod clock;
 mod config;
 mod connection;
 mod endpoint;

@@ -238,8 +238,12 @@ impl Task {
                 tracing::info!("{why}");
                 let by_operator = is_held(self.launcher.layout(), &name);
                 if let Some(reason) = process.crash().filter(|_| !by_operator)
-                    && let Err(error) =
-                        crate::crashes::save(self.launcher.layout(), &name, cairn_net::clock::now().wall, &reason)
+                    && let Err(error) = crate::crashes::save(
+                        self.launcher.layout(),
+                        &name,
+                        cairn_net::clock::now().wall,
+                        &reason,
+                    )
                 {
                     tracing::error!(%name, %reason, %error, "cannot record a crash");
                 }

@@ -3,13 +3,13 @@
 use super::prelude::*;
 use crate::document::firewall::{FirewallRule, of_list};
 use crate::vm::actions::change::edit;
-use crate::{sentence, task};
-use cairn_ha::{Phase, VmName};
+use crate::vm::actions::live_firewall::enforce;
+use cairn_ha::VmName;
+use cairn_mon_api::VmCommand;
 use cairn_mon_api::firewall::{
     Direction, IpProtocol, LEVEL, Network, Ports, Rule, TagPatch, Verdict, check_rules,
 };
 use cairn_mon_api::hardware::parse_tag;
-use cairn_mon_api::{Hardware, VmAction, VmCommand, WholeVm, Work};
 use cairn_mon_client::CallError;
 use cairn_wire::ErrorCode;
 use futures_util::{StreamExt, stream};
@@ -18,11 +18,6 @@ use futures_util::{StreamExt, stream};
 const ATTEMPTS: usize = 8;
 /// VMs that are told of new rules at a time.
 const WIDTH: usize = 8;
-/// Longest wait for a VM to get its rules.
-const ENFORCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A VM that starts or migrates just now is told again, so often and after this pause.
-const RETRIES: usize = 3;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 outputs! {
     /// The rules of the VM or tag after a change.
@@ -172,50 +167,6 @@ async fn change_tag(
         }
     }
     bail!("the rules of tag {tag} are being changed by other requests; retry")
-}
-
-/// Returns when a VM has the firewall that the monitors have for it, or says why it has not.
-async fn enforce(admin: &Admin, name: &VmName) -> Result<(), String> {
-    let attempts = async {
-        for _ in 0..RETRIES {
-            if tell(admin, name).await.is_ok() {
-                return Ok(());
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-        tell(admin, name).await.map_err(|error| sentence(&error))
-    };
-    let told = tokio::time::timeout(ENFORCE_TIMEOUT, attempts).await;
-    told.unwrap_or_else(|_| Err("its machine does not answer".to_owned()))
-        .map_err(|why| format!("VM {name} still has its former firewall: {why}"))
-}
-
-async fn tell(admin: &Admin, name: &VmName) -> anyhow::Result<()> {
-    let Some(whole) = crate::vm::vm_named(admin, name).await? else { return Ok(()) };
-    let placement = &whole.vm.placement;
-    // Any other process reads the rules before its guest runs, or is about to end.
-    if let (Phase::Started | Phase::Migrate, Some(node)) = (placement.phase, placement.occupies())
-        && !whole.current().bridges().is_empty()
-    {
-        let work = Work::ActOnVm { vm: name.clone(), action: VmAction::UpdateFirewall };
-        task::outcome(&admin.session, super::node::begin(admin, node, work).await?).await?;
-    }
-    Ok(())
-}
-
-/// Gives a running guest the firewall that follows from a change of its tags or addresses.
-pub(crate) async fn follow_edit(admin: &Admin, name: &VmName, before: &WholeVm, after: &Hardware) {
-    let filter = |it: &Hardware| {
-        let addresses = it.guest.init.as_ref().map(|init| init.addresses.clone());
-        it.firewall.filters_sources().then(|| (it.firewall.sources.clone(), addresses.unwrap_or_default()))
-    };
-    let has_other_rules = before.hardware.tags != after.tags
-        && admin.mon().vm(name).await.is_ok_and(|now| now.tag_rules != before.tag_rules);
-    if (has_other_rules || filter(&before.hardware) != filter(after))
-        && let Err(why) = enforce(admin, name).await
-    {
-        progress::note(&why);
-    }
 }
 
 /// Add a firewall rule to a VM or a tag

@@ -8,6 +8,7 @@
 mod attempts;
 mod ticket;
 
+use crate::oidc::{Attempt, Client, Options, Provider};
 use crate::{Identity, Problem};
 use argon2::{Argon2, PasswordVerifier};
 use attempts::Attempts;
@@ -18,7 +19,6 @@ use cairn_admin::passwords::{TOKEN_PREFIX, hash_token};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
-use crate::oidc::{Attempt, Client, Options, Provider};
 use cairn_types::{Fsid, Timestamp};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};

@@ -1,10 +1,10 @@
 //! The server of one disk: serves one frontend after the other.
 
+use crate::nbd::UnixSocket;
+use crate::nbd::server::STOP_GRACE;
 use crate::vhost::config::Options;
 use crate::vhost::engine::Hold;
 use crate::vhost::session::{Session, TICK};
-use crate::nbd::UnixSocket;
-use crate::nbd::server::STOP_GRACE;
 use crate::{BlockDevice, GuestDisk, PoolDisk};
 use futures_util::future::BoxFuture;
 use std::future::poll_fn;

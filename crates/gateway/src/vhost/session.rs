@@ -2,13 +2,13 @@
 
 mod control;
 
+use crate::BlockDevice;
 use crate::vhost::config::Options;
 use crate::vhost::engine::{Engine, Hold};
 use crate::vhost::inflight::Record;
 use crate::vhost::memory::Memory;
 use crate::vhost::message::{CONFIG_CHANGE, FrontendError, Message, REPLY, code, send};
 use crate::vhost::ring::{Layout, Ring};
-use crate::BlockDevice;
 use std::fs::File;
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -2,7 +2,7 @@
 
 use super::change::{ChangedVm, edit, outcome};
 use super::disk::{DiskName, attach};
-use super::settings::existing;
+use super::images::existing;
 use crate::actions::prelude::*;
 use crate::name::ImageName;
 use cairn_ha::VmName;

@@ -72,7 +72,7 @@ pub(crate) async fn edit_with<T>(
             Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) => {}
             changed => {
                 changed?;
-                crate::actions::firewall::follow_edit(admin, name, &whole, &changed_to).await;
+                super::live_firewall::follow_edit(admin, name, &whole, &changed_to).await;
                 return Ok(result);
             }
         }

@@ -3,10 +3,10 @@
 use super::container::find_kernel;
 use super::disk::BusName;
 use super::guest::{GuestOptions, read_user_data};
-use super::images::Images;
+use super::images::{Images, Source, existing};
 use super::lifecycle::{Placed, placed, start};
 use super::net::{CreateNet, parse_net};
-use super::settings::{Settings, Switch, existing};
+use super::settings::{Settings, Switch};
 use crate::actions::prelude::*;
 use crate::actions::target::Target;
 use crate::call::Content;
@@ -91,11 +91,6 @@ pub struct Create {
     /// Leave it stopped
     #[arg(long)]
     no_start: bool,
-}
-
-pub(super) enum Source {
-    File(Origin),
-    Image(ImageAt),
 }
 
 /// Tells a file from an image. `vms/disk1` may be both: then it is the file. The API names only images.

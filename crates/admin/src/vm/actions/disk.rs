@@ -1,8 +1,7 @@
 //! Adds, grows, limits and detaches the disks of a VM.
 
 use super::change::{ChangedVm, edit, outcome};
-use super::images::Images;
-use super::settings::existing;
+use super::images::{Images, existing};
 use crate::actions::prelude::*;
 use crate::actions::target::{Target, shared};
 use crate::dependants::leads_to;

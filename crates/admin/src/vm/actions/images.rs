@@ -1,19 +1,57 @@
-//! The images that are made for a VM.
+//! The images that a VM gets: new ones, and those that exist.
 
-use super::create::Source;
-use super::settings::existing;
 use crate::actions::prelude::*;
-use crate::actions::target::shared;
+use crate::actions::target::{Target, check_plain_pool, shared};
 use crate::actions::transfer::{check_free, discard, steps};
-use crate::dependants::{Guard, Operation};
+use crate::dependants::{Guard, Operation, leads_to};
 use crate::name::{ImageAt, ImageName};
-use crate::vm::owner::set_owner;
+use crate::vm::owner::{NOBODY, owner, set_owner};
 use crate::vm::unclaimed;
 use cairn_client::image::{self, CreateOptions, Image, ImageError, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_files::{Import, Origin, Treatment};
 use cairn_ha::VmName;
-use cairn_mon_api::hardware::{DiskKind, ImageId};
+use cairn_mon_api::hardware::{Disk, DiskKind, ImageId};
+
+pub(super) enum Source {
+    File(Origin),
+    Image(ImageAt),
+}
+
+/// Returns a disk for a VM from an image that exists. What one VM writes, no other may have.
+pub(super) async fn existing(
+    admin: &Admin,
+    vm: &VmName,
+    name: &ImageName,
+    kind: DiskKind,
+) -> anyhow::Result<Disk> {
+    // A VM shows its user what is on an image, as a download does.
+    admin.require(POOLS, Some(&name.pool))?;
+    check_plain_pool(&name.pool)?;
+    let target = Target::find(admin, name).await?;
+    image::info(&target.pool, &name.image).await?;
+    let is_written = |disk: &Disk| {
+        disk.kind == DiskKind::Disk && leads_to(&disk.image, &target.pool, &name.image, &target.id)
+    };
+    for other in target.vms() {
+        let whole = admin.mon().vm(&other).await?;
+        let writes = whole.hardware.disks.iter().chain(&whole.current().disks).any(is_written);
+        let is_repeated = other == *vm && writes == (kind == DiskKind::Disk);
+        if !is_repeated && (writes || kind == DiskKind::Disk) {
+            bail!("image {name} is in use by VM {other}; take it out there first, or use a clone");
+        }
+    }
+    if !target.vms().contains(vm) {
+        let operation = if kind == DiskKind::Disk { Operation::Attach } else { Operation::Freeze };
+        target.guard(operation, "attach").check().await?;
+    }
+    if owner(&target.pool, &target.id).await?.is_none() && !target.vms().contains(vm) {
+        set_owner(&target.pool, &target.id, NOBODY).await?;
+    }
+    // Older references to it then equal this one.
+    target.tell_name(Some(&name.image)).await?;
+    Ok(Disk::new(target.reference(), kind))
+}
 
 /// Images are finished together, when all are filled. Until they are released the next attempt replaces them, so a
 /// creation that was killed can be repeated.
@@ -28,7 +66,7 @@ pub struct Images<'a> {
 impl<'a> Images<'a> {
     pub async fn new(admin: &'a Admin, pool: &str, vm: &'a VmName) -> anyhow::Result<Images<'a>> {
         admin.require(POOLS, Some(pool))?;
-        crate::actions::target::check_plain_pool(pool)?;
+        check_plain_pool(pool)?;
         let pool = admin.pool(pool).await?;
         Ok(Images { admin, pool, vm, unfinished: Vec::new(), clone: None })
     }

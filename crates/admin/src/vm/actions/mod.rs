@@ -3,7 +3,7 @@
 //! | what | module |
 //! |---|---|
 //! | waits; start, stop, migration and removal | `wait`, [`lifecycle`] |
-//! | what all changes share; the hardware of a new VM | [`change`], `defaults` |
+//! | what all changes share; the hardware of a new VM | `live_firewall`, `change`, `defaults` |
 //! | new and existing images; kernels of containers | `images`, [`container`] |
 //! | devices and the guest | [`disk`], [`cd`], `tpm`, `move_others`, [`disk_move`], [`net`], [`guest`] |
 //! | all options; a new VM | [`settings`], [`create`] |
@@ -23,6 +23,7 @@ pub mod guest;
 mod images;
 pub mod import;
 pub mod lifecycle;
+pub(crate) mod live_firewall;
 pub mod mirror;
 mod move_others;
 pub mod net;

@@ -1,6 +1,6 @@
 //! Moves the images of a stopped VM that are not disks: UEFI variables, the state of its TPM, CDs, kernels and user data.
 
-use super::settings::existing;
+use super::images::existing;
 use crate::actions::prelude::*;
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;

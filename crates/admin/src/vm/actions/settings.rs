@@ -5,16 +5,13 @@ use super::change::{ChangedVm, check, edit_with, has_no_effect, outcome};
 use super::defaults::{new_hardware, renew};
 use super::disk::{DiskName, attach, check_settled, home_pool, writable};
 use super::guest::{GuestOptions, UserData};
+use super::images::existing;
 use super::tpm;
 use crate::actions::prelude::*;
-use crate::actions::target::Target;
-use crate::dependants::{Operation, leads_to};
 use crate::document::vms::{LeaveHow, RestartWhen};
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;
 use crate::vm::first_boot;
-use crate::vm::owner::{NOBODY, owner, set_owner};
-use cairn_client::image;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::Hardware;
 use cairn_mon_api::firewall::Network;
@@ -266,41 +263,6 @@ impl Settings {
         spec.max_relocate = max_relocate.unwrap_or(spec.max_relocate);
         spec.leave = maintenance.map_or(spec.leave, Into::into);
     }
-}
-
-/// Returns a disk for a VM from an image that exists. What one VM writes, no other may have.
-pub(super) async fn existing(
-    admin: &Admin,
-    vm: &VmName,
-    name: &ImageName,
-    kind: DiskKind,
-) -> anyhow::Result<Disk> {
-    // A VM shows its user what is on an image, as a download does.
-    admin.require(POOLS, Some(&name.pool))?;
-    crate::actions::target::check_plain_pool(&name.pool)?;
-    let target = Target::find(admin, name).await?;
-    image::info(&target.pool, &name.image).await?;
-    let is_written = |disk: &Disk| {
-        disk.kind == DiskKind::Disk && leads_to(&disk.image, &target.pool, &name.image, &target.id)
-    };
-    for other in target.vms() {
-        let whole = admin.mon().vm(&other).await?;
-        let writes = whole.hardware.disks.iter().chain(&whole.current().disks).any(is_written);
-        let is_repeated = other == *vm && writes == (kind == DiskKind::Disk);
-        if !is_repeated && (writes || kind == DiskKind::Disk) {
-            bail!("image {name} is in use by VM {other}; take it out there first, or use a clone");
-        }
-    }
-    if !target.vms().contains(vm) {
-        let operation = if kind == DiskKind::Disk { Operation::Attach } else { Operation::Freeze };
-        target.guard(operation, "attach").check().await?;
-    }
-    if owner(&target.pool, &target.id).await?.is_none() && !target.vms().contains(vm) {
-        set_owner(&target.pool, &target.id, NOBODY).await?;
-    }
-    // Older references to it then equal this one.
-    target.tell_name(Some(&name.image)).await?;
-    Ok(Disk::new(target.reference(), kind))
 }
 
 /// Change the settings of a VM

@@ -1,8 +1,7 @@
 //! A TPM that was taken out of a VM comes back with its keys. Its name cannot lead to it after a rename or a restore.
 
 use super::disk::{home_pool, name_of};
-use super::images::Images;
-use super::settings::existing;
+use super::images::{Images, existing};
 use crate::actions::prelude::*;
 use crate::vm::Found;
 use crate::vm::records::Shelf;

@@ -1,12 +1,12 @@
 //! The requests of a frontend.
 
 use super::{LOG_ALL, PROTOCOL_FEATURES, Queue, Session};
+use crate::BlockDevice;
 use crate::vhost::config::{self, QUEUES_MAX};
 use crate::vhost::inflight;
 use crate::vhost::memory::{REGIONS_MAX, Span, map};
 use crate::vhost::message::code::*;
 use crate::vhost::message::{FrontendError, Message, REPLY, send};
-use crate::BlockDevice;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A disk in memory that can be full, broken or slow.
 
-use bytes::Bytes;
 use crate::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
+use bytes::Bytes;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 #[derive(Default)]

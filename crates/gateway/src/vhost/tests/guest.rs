@@ -2,11 +2,11 @@
 
 use super::disk::Disk;
 use super::until;
+use crate::nbd::UnixSocket;
 use crate::vhost::memory::shared_file;
 use crate::vhost::message::code::*;
 use crate::vhost::message::{Message, NEED_REPLY, send};
 use crate::vhost::{Hold, Options, Server};
-use crate::nbd::UnixSocket;
 use rustix::event::{EventfdFlags, eventfd};
 use std::fs::File;
 use std::future::poll_fn;
