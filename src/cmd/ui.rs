@@ -6,7 +6,7 @@ use super::session::block_on;
 use super::{Context, Format, print, print_json};
 use anyhow::Context as _;
 use cairn_api::Identity;
-use cairn_api::ui::{Door, behind};
+use cairn_api::ui::{AccessKey, behind};
 use cairn_mgr::http::{Security, serve};
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
@@ -36,8 +36,8 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         let fsid = session.mon.mon_map().await?.fsid;
         let listener = bind(args.port).await?;
         let port = listener.local_addr()?.port();
-        let door = Door::new(&fsid.to_string(), std::array::from_fn(|_| cairn_net::random_u64()));
-        let url = format!("http://127.0.0.1:{port}{}", door.entrance());
+        let access_key = AccessKey::new(&fsid.to_string(), std::array::from_fn(|_| cairn_net::random_u64()));
+        let url = format!("http://127.0.0.1:{port}{}", access_key.link());
         match context.format {
             Format::Json => print_json(&json!({"url": url}))?,
             Format::Text => print(&format!(
@@ -47,7 +47,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         // Who has the link may do what the certificate of this command may.
         let owner = Identity::admin(session.name.to_string());
         let conf = super::session::conf(context)?.path;
-        let site = behind(door, owner, cairn_api::router(&session.mon, options(context)?, None, conf));
+        let site = behind(access_key, owner, cairn_api::router(&session.mon, options(context)?, None, conf));
         tokio::select! {
             () = serve(listener, Security::None, TowerToHyperService::new(site)) => {}
             () = stop => {}

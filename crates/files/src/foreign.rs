@@ -1,6 +1,6 @@
 //! Disk images in other formats than raw, which `qemu-img` checks and converts.
 
-use crate::Told;
+use crate::OnProgress;
 use crate::qemu_img::{Ended, Target, run};
 use anyhow::{Context, ensure};
 use cairn_client::Pool;
@@ -79,7 +79,7 @@ impl ForeignDisk {
     }
 
     /// Copies the disk to an image, which must be new.
-    pub async fn copy_to(&self, image: &Image<Pool>, told: Told<'_>) -> anyhow::Result<()> {
+    pub async fn copy_to(&self, image: &Image<Pool>, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
         let dir =
             tempfile::Builder::new().prefix("cairn-").permissions(PermissionsExt::from_mode(0o700)).tempdir();
         let dir = dir.context("cannot create a temporary directory")?;
@@ -93,7 +93,7 @@ impl ForeignDisk {
         let (stop, stopped) = oneshot::channel::<()>();
         let serve = Server::new(vec![export])?.serve(listener, Box::pin(async { drop(stopped.await) }));
         let convert = async {
-            let converted = self.convert(Target::Nbd(&socket), told).await;
+            let converted = self.convert(Target::Nbd(&socket), on_progress).await;
             drop(stop);
             converted
         };
@@ -101,7 +101,11 @@ impl ForeignDisk {
     }
 
     /// Writes the disk to a target that reads as zeros.
-    pub(crate) async fn convert(&self, target: Target<'_>, told: Told<'_>) -> anyhow::Result<()> {
+    pub(crate) async fn convert(
+        &self,
+        target: Target<'_>,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
         let (format, path) = (self.files.format, path_of(&self.files.main));
         let name = match target {
             Target::Nbd(socket) => nbd_unix_uri(socket),
@@ -125,7 +129,7 @@ impl ForeignDisk {
         // Such as `(12.50/100%)`.
         let mut progress = |line: &str| {
             if let Ok(percent) = line.trim_start_matches('(').trim_end_matches("/100%)").parse::<f64>() {
-                told("importing", (self.size as f64 * percent / 100.0) as u64, self.size);
+                on_progress("importing", (self.size as f64 * percent / 100.0) as u64, self.size);
             }
         };
         let Ended { status, why } = run(&arguments, &self.files, Some(target), &mut progress).await?;

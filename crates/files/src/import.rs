@@ -10,7 +10,7 @@ use crate::qemu_img::Target;
 use crate::rootfs::Role;
 use crate::spool::Spool;
 use crate::unpack::{Findings, Found, Place, Treatment, Unpacker};
-use crate::{Origin, Told};
+use crate::{OnProgress, Origin};
 use anyhow::{Context, bail, ensure};
 use cairn_client::Pool;
 use cairn_client::image::{self, CreateOptions, Image, ImageError, ImageReader, Pipe, Source};
@@ -47,10 +47,10 @@ impl Import {
         name: &str,
         size: Option<u64>,
         treatment: Treatment,
-        told: Told<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Import> {
         let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
-        let data = open(origin, size.is_some(), &meter, told).await?;
+        let data = open(origin, size.is_some(), &meter, on_progress).await?;
         let unpacker = Unpacker {
             spool: Spool::new(&wanted),
             meter,
@@ -59,7 +59,7 @@ impl Import {
             treatment,
             must_save: false,
         };
-        let found = Import::find(unpacker, data, Place::of(origin), told).await;
+        let found = Import::find(unpacker, data, Place::of(origin), on_progress).await;
         let found = found.with_context(|| format!("cannot import {origin}"))?;
         let len = found.options.size;
         if let Some(size) = size.map(whole_sectors).filter(|size| len > *size) {
@@ -77,20 +77,28 @@ impl Import {
     }
 
     /// Like [`Import::open`], for a file that was uploaded into an image. That is not needed afterwards.
-    pub async fn of_upload(upload: &Image<Pool>, file: &str, told: Told<'_>) -> anyhow::Result<Import> {
+    pub async fn of_upload(
+        upload: &Image<Pool>,
+        file: &str,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<Import> {
         let (wanted, meter, len) = (Arc::new(()), Meter::default(), Some(upload.size()));
         let data = Data::Stream(metered(Chunks::of_image(upload.clone()), "unpacking", len, &meter), len);
         let (spool, image, treatment) = (Spool::new(&wanted), upload.info().name, Treatment::Detect);
         let unpacker = Unpacker { spool, meter, image, size: None, treatment, must_save: true };
-        let found = Import::find(unpacker, data, Place::Alone(file.into()), told).await;
+        let found = Import::find(unpacker, data, Place::Alone(file.into()), on_progress).await;
         Ok(found.context("cannot import the file")?.sized(None))
     }
 
     /// Makes an ext4 disk of `size` bytes from the archive of a root file system.
-    pub async fn of_template(origin: &Origin, size: u64, told: Told<'_>) -> anyhow::Result<Import> {
+    pub async fn of_template(
+        origin: &Origin,
+        size: u64,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<Import> {
         let meter = Meter::new(("reading", 0, 0));
-        let data = open(origin, false, &meter, told).await?;
-        Import::build(data, Role::Template, size, &meter, told)
+        let data = open(origin, false, &meter, on_progress).await?;
+        Import::build(data, Role::Template, size, &meter, on_progress)
             .await
             .with_context(|| format!("cannot use {origin} as a template"))
     }
@@ -99,11 +107,11 @@ impl Import {
     pub async fn of_stored_template(
         image: &Image<Pool>,
         size: u64,
-        told: Told<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Import> {
         let (meter, len) = (Meter::default(), Some(image.size()));
         let data = Data::Stream(metered(Chunks::of_image(image.clone()), "unpacking", len, &meter), len);
-        Import::build(data, Role::Template, size, &meter, told)
+        Import::build(data, Role::Template, size, &meter, on_progress)
             .await
             .with_context(|| format!("cannot use image {} as a template", image.info().name))
     }
@@ -113,12 +121,13 @@ impl Import {
         role: Role,
         size: u64,
         meter: &Meter,
-        told: Told<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Import> {
         let wanted = Arc::new(());
         let (spool, own) = (Spool::new(&wanted), meter.clone());
         Import::of_disk(
-            on_thread(move || crate::rootfs::build(data, role, size, spool, &own), meter, told).await?,
+            on_thread(move || crate::rootfs::build(data, role, size, spool, &own), meter, on_progress)
+                .await?,
         )
     }
 
@@ -135,14 +144,14 @@ impl Import {
         unpacker: Unpacker,
         data: Data,
         place: Place,
-        told: Told<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Import> {
         let (size, meter, treatment) = (unpacker.size, unpacker.meter.clone(), unpacker.treatment);
         let unpack = move || {
             let mut findings = Findings::default();
             Ok((unpacker.unpack(data, place, &mut findings)?, findings))
         };
-        let (found, findings) = on_thread(unpack, &meter, told).await?;
+        let (found, findings) = on_thread(unpack, &meter, on_progress).await?;
         let (len, content) = match found {
             Found::Raw(Data::File(file, part)) => {
                 (part.end - part.start, Content::File(SparseFile::new(file, part.start, part.end)))
@@ -151,7 +160,7 @@ impl Import {
                 (len.unwrap_or(0), Content::Stream(Chunks::of_reader(reader)?))
             }
             Found::Foreign(files) => {
-                told("checking", 0, 0);
+                on_progress("checking", 0, 0);
                 let disk = ForeignDisk::open(files).await?;
                 (disk.size, Content::Foreign(disk))
             }
@@ -217,12 +226,12 @@ impl Import {
     }
 
     /// Fills an image that the caller has begun, and will finish or remove.
-    pub async fn copy_to(self, image: &Image<Pool>, told: Told<'_>) -> anyhow::Result<()> {
-        let done = |done| told("importing", done, image.size());
+    pub async fn copy_to(self, image: &Image<Pool>, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
+        let done = |done| on_progress("importing", done, image.size());
         match self.content {
             Content::File(mut file) => Ok(image::import(image, &mut file, &done).await?),
             Content::Stream(chunks) => Ok(image::import(image, &mut Pipe::new(chunks), &done).await?),
-            Content::Foreign(disk) => disk.copy_to(image, told).await,
+            Content::Foreign(disk) => disk.copy_to(image, on_progress).await,
             Content::WithSnaps(reader) => Ok(reader.fill(image, &done).await?),
         }
     }
@@ -232,7 +241,12 @@ fn whole_sectors(len: u64) -> u64 {
     len.checked_next_multiple_of(SECTOR_LEN).unwrap_or(len)
 }
 
-pub async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>) -> anyhow::Result<Data> {
+pub async fn open(
+    origin: &Origin,
+    has_size: bool,
+    meter: &Meter,
+    on_progress: OnProgress<'_>,
+) -> anyhow::Result<Data> {
     Ok(match origin.clone() {
         Origin::Path(path) => {
             // Opening a named pipe waits for its writer.
@@ -241,7 +255,7 @@ pub async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>
             opened.with_context(|| format!("cannot read {origin}"))?
         }
         Origin::Url(url) => {
-            told("downloading", 0, 0);
+            on_progress("downloading", 0, 0);
             let download = Download::begin(&url).await.map_err(anyhow::Error::msg);
             let download = download.with_context(|| format!("cannot download {origin}"))?;
             let len = download.remaining();
@@ -253,7 +267,7 @@ pub async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>
 pub async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     meter: &Meter,
-    told: Told<'_>,
+    on_progress: OnProgress<'_>,
 ) -> anyhow::Result<T> {
     let (sender, mut outcome) = oneshot::channel();
     // A runtime would wait for a thread of its own that reads from a silent pipe.
@@ -263,7 +277,7 @@ pub async fn on_thread<T: Send + 'static>(
             return done.context("unpacking has failed")?;
         }
         let (step, done, all) = *meter.borrow();
-        told(step, done, all);
+        on_progress(step, done, all);
     }
 }
 

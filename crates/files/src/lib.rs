@@ -38,7 +38,7 @@ pub use output::Output;
 pub use unpack::Treatment;
 
 /// Receives progress: a step such as `importing`, the bytes done, and the bytes in all (0 if unknown).
-pub type Told<'a> = &'a (dyn Fn(&'static str, u64, u64) + Send + Sync);
+pub type OnProgress<'a> = &'a (dyn Fn(&'static str, u64, u64) + Send + Sync);
 
 #[cfg(test)]
 #[expect(dead_code, reason = "the compiler makes this check")]
@@ -46,11 +46,19 @@ fn futures_are_send(
     origin: &Origin,
     image: &cairn_client::image::Image<cairn_client::Pool>,
     output: Output,
-    told: Told<'_>,
+    on_progress: OnProgress<'_>,
 ) {
     let _: &dyn Send = &async {
-        Import::open(origin, "", None, Treatment::Detect, told).await?.copy_to(image, told).await?;
-        vm::Source::open(origin).await?.prepare(told).await?.copy_to(&[("", image)], told).await?;
-        output.fill(image, told).await
+        Import::open(origin, "", None, Treatment::Detect, on_progress)
+            .await?
+            .copy_to(image, on_progress)
+            .await?;
+        vm::Source::open(origin)
+            .await?
+            .prepare(on_progress)
+            .await?
+            .copy_to(&[("", image)], on_progress)
+            .await?;
+        output.fill(image, on_progress).await
     };
 }

@@ -2,7 +2,7 @@
 
 use crate::file::ZeroedFile;
 use crate::new_file::{Existing, NewFile};
-use crate::{Told, is_standard, mark};
+use crate::{OnProgress, is_standard, mark};
 use anyhow::{Context, bail};
 use cairn_client::Pool;
 use cairn_client::image::{self, Image, Pipe};
@@ -60,9 +60,9 @@ impl Output {
     }
 
     /// Writes an image as a raw disk.
-    pub async fn fill(self, image: &Image<Pool>, told: Told<'_>) -> anyhow::Result<()> {
+    pub async fn fill(self, image: &Image<Pool>, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
         let (file, size) = (self.file()?, image.size());
-        let done = |done| told("exporting", done, size);
+        let done = |done| on_progress("exporting", done, size);
         match self {
             Output::Device(_, len) if len < size => {
                 bail!("the device has {len} bytes, fewer than the {size} of the image; nothing was written")

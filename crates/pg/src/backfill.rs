@@ -26,7 +26,7 @@ use crate::recovery::{Moving, Purpose};
 use crate::slots::SlotState;
 use crate::steps::{first_step, in_steps, missing_bytes, removal_bytes};
 use crate::version::{Position, Version};
-use crate::{Draft, Pg, State, StoreChange, Then};
+use crate::{Draft, OnDurable, Pg, State, StoreChange};
 use cairn_types::{ObjectKey, OsdId, SnapId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -559,7 +559,7 @@ impl Pg {
             self.missing.insert(object.clone(), item.clone());
             draft.missing.push((object, Some(item)));
         }
-        draft.then.push(Then::Send(from, Body::BackfillAck { through }));
+        draft.then.push(OnDurable::Send(from, Body::BackfillAck { through }));
         self.persist(draft);
     }
 }

@@ -10,7 +10,7 @@ use crate::message::Body;
 use crate::patch::outdated_head;
 use crate::piece::{Piece, Progress};
 use crate::version::Version;
-use crate::{Pg, Then};
+use crate::{OnDurable, Pg};
 use cairn_core::Steady;
 use cairn_types::{Level, ObjectId, ObjectKey, OsdId, SnapId};
 use serde::{Deserialize, Serialize};
@@ -136,7 +136,7 @@ impl Pg {
         let check = Check { from, object, version, piece, bases, is_stale: false };
         self.recovery.deltas.checks.insert(token, check);
         // A read need not see earlier changes before they are durable.
-        self.when_durable(Then::CheckBases(token));
+        self.when_durable(OnDurable::CheckBases(token));
     }
 
     fn accept_piece(&mut self, from: OsdId, object: ObjectKey, version: Version, piece: Piece) {

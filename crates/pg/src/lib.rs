@@ -152,7 +152,7 @@ pub struct Pg {
     next_token: u64,
     /// Actions that wait for transactions, in the order of these.
     after_persist: VecDeque<(PersistToken, After)>,
-    told: Option<Told>,
+    last_report: Option<LastReport>,
     /// Whether operations may take the short path. Each event of the general path computes it.
     is_plain: bool,
     out: Vec<Effect>,
@@ -160,7 +160,7 @@ pub struct Pg {
 
 /// State at the last report.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Told {
+struct LastReport {
     epoch: Epoch,
     flags: StateFlags,
     missing: usize,
@@ -172,13 +172,13 @@ struct Told {
 #[derive(Clone, Debug, Default)]
 struct After {
     interval: Epoch,
-    then: SmallVec<[Then; 1]>,
+    then: SmallVec<[OnDurable; 1]>,
 }
 
 /// Action to take when a transaction is durable.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "a copy sends with each write; a box would be an allocation")]
-enum Then {
+enum OnDurable {
     Send(OsdId, Body),
     /// The primary's own copy is durable up to this version.
     Committed(Version),
@@ -201,7 +201,7 @@ struct Draft {
     log: LogChange,
     requests: RequestsChange,
     missing: Vec<(ObjectKey, Option<MissingItem>)>,
-    then: SmallVec<[Then; 1]>,
+    then: SmallVec<[OnDurable; 1]>,
 }
 
 impl Core for Pg {
@@ -331,7 +331,7 @@ impl Pg {
             waiting_for_map: VecDeque::new(),
             next_token: 0,
             after_persist: VecDeque::new(),
-            told: None,
+            last_report: None,
             is_plain: false,
             out: Vec::new(),
         };
@@ -445,10 +445,10 @@ impl Pg {
     /// Sends a message when everything handed to the store so far is durable. State that peers are told must
     /// survive a crash.
     fn send_when_durable(&mut self, to: OsdId, body: Body) {
-        self.when_durable(Then::Send(to, body));
+        self.when_durable(OnDurable::Send(to, body));
     }
 
-    fn when_durable(&mut self, then: Then) {
+    fn when_durable(&mut self, then: OnDurable) {
         let interval = self.interval();
         match self.after_persist.back_mut() {
             Some((_, last)) if last.interval == interval => last.then.push(then),
@@ -457,15 +457,15 @@ impl Pg {
         }
     }
 
-    fn act(&mut self, then: Then) {
+    fn act(&mut self, then: OnDurable) {
         match then {
-            Then::Send(to, body) => self.send(to, body),
-            Then::Committed(version) => self.committed(self.whoami, version),
-            Then::Activated => self.activate_peers(),
-            Then::PullNext(object) => self.pull_next(&object),
-            Then::Recovered(object) => self.recovered_here(&object),
-            Then::CheckBases(token) => self.check_bases(token),
-            Then::Revert(id) => self.continue_revert(id),
+            OnDurable::Send(to, body) => self.send(to, body),
+            OnDurable::Committed(version) => self.committed(self.whoami, version),
+            OnDurable::Activated => self.activate_peers(),
+            OnDurable::PullNext(object) => self.pull_next(&object),
+            OnDurable::Recovered(object) => self.recovered_here(&object),
+            OnDurable::CheckBases(token) => self.check_bases(token),
+            OnDurable::Revert(id) => self.continue_revert(id),
         }
     }
 
@@ -489,7 +489,7 @@ impl Pg {
     }
 
     /// Brings the info up to date for a new transaction.
-    fn begin_transaction(&mut self, then: SmallVec<[Then; 1]>) -> PersistToken {
+    fn begin_transaction(&mut self, then: SmallVec<[OnDurable; 1]>) -> PersistToken {
         self.info.last_update = self.log.head();
         self.info.log_tail = self.log.tail();
         self.info.tally = self.log.tally();
@@ -697,19 +697,19 @@ impl Pg {
 
     fn report(&mut self) {
         if !self.is_primary() {
-            self.told = None;
+            self.last_report = None;
             return;
         }
         // Changes of the version and the queue alone are not reported; the next report has them.
-        let now = self.flags().map(|flags| Told {
+        let now = self.flags().map(|flags| LastReport {
             epoch: self.epoch(),
             flags,
             missing: self.missing.len(),
             degraded: self.degraded_copies(),
             unfound: self.unfound_count(),
         });
-        if now != self.told {
-            self.told = now;
+        if now != self.last_report {
+            self.last_report = now;
             if let Some(stats) = self.stats() {
                 self.out.push(Effect::Stats(stats));
             }

@@ -7,7 +7,7 @@
 use crate::config::Canary as Bug;
 use crate::peering::unsettled;
 use crate::{
-    Body, ClientOp, Effect, LogEntry, ObjectKey, OpId, OpKind, PersistToken, Pg, State, Then, Version,
+    Body, ClientOp, Effect, LogEntry, ObjectKey, OnDurable, OpId, OpKind, PersistToken, Pg, State, Version,
 };
 use cairn_core::Now;
 use cairn_types::{Epoch, OsdId};
@@ -134,7 +134,7 @@ impl Pg {
         let mut waiting = SmallVec::from_elem(self.whoami, 1);
         self.replicas().for_each(|osd| waiting.push(osd));
         self.await_copies(id, &entry.object, entry.version..=entry.version, waiting, entry.result.clone());
-        self.append_plain(entry, Then::Committed(entry.version))
+        self.append_plain(entry, OnDurable::Committed(entry.version))
     }
 
     /// Whether this replica would only log and store a write of its primary.
@@ -152,11 +152,11 @@ impl Pg {
     /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].
     pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: &LogEntry) -> PersistToken {
         self.heard_committed(order.committed_to);
-        self.append_plain(entry, Then::Send(from, Body::RepOpReply { version: entry.version }))
+        self.append_plain(entry, OnDurable::Send(from, Body::RepOpReply { version: entry.version }))
     }
 
     #[inline(always)]
-    fn append_plain(&mut self, entry: &LogEntry, then: Then) -> PersistToken {
+    fn append_plain(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
         self.log.append(entry.clone());
         self.begin_transaction(SmallVec::from_buf([then]))
     }
@@ -170,10 +170,10 @@ impl Pg {
             .front()
             .filter(|(first, after)| *first == token && after.interval == self.interval())?;
         let stored = match after.then[..] {
-            [Then::Send(to, Body::RepOpReply { version })] => {
+            [OnDurable::Send(to, Body::RepOpReply { version })] => {
                 Stored::Reply(to, self.epoch_needed_by(to), version)
             }
-            [Then::Committed(version)] => Stored::Confirm(version),
+            [OnDurable::Committed(version)] => Stored::Confirm(version),
             _ => return None,
         };
         self.after_persist.pop_front();

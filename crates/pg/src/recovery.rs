@@ -16,7 +16,7 @@ use crate::piece::{Piece, Progress};
 use crate::revert::Revert;
 use crate::unreadable::Unreadable;
 use crate::version::{Position, Version};
-use crate::{Draft, Pg, State, StoreChange, Then};
+use crate::{Draft, OnDurable, Pg, State, StoreChange};
 use cairn_types::{ObjectKey, OsdId};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -467,7 +467,7 @@ impl Pg {
         let is_current = logged.map_or(need <= self.log.tail(), |version| version == need);
         let failed = Body::PullFailed { object: object.clone(), need };
         let mut draft =
-            Draft { then: SmallVec::from_iter([Then::Send(to, failed.clone())]), ..Draft::default() };
+            Draft { then: SmallVec::from_iter([OnDurable::Send(to, failed.clone())]), ..Draft::default() };
         if self.missing.get(&object).is_some_and(|item| item.have == need) {
             // This was the result of rolled-back changes. It must not count as present when they are applied
             // again.
@@ -578,9 +578,9 @@ impl Pg {
             // memory.
             Some(next) => {
                 let next = next.clone();
-                (Moving::Pulling { from, need: version, next }, Then::PullNext(object.clone()))
+                (Moving::Pulling { from, need: version, next }, OnDurable::PullNext(object.clone()))
             }
-            None => (Moving::Storing, Then::Recovered(object.clone())),
+            None => (Moving::Storing, OnDurable::Recovered(object.clone())),
         };
         self.recovery.moving.insert(object.clone(), moving);
         // Those that could not send this piece may have the next one.
@@ -648,7 +648,7 @@ impl Pg {
         }
         let mut draft = Draft::default();
         let reply = Body::PushReply { object: object.clone(), version, next: piece.next.clone() };
-        draft.then.push(Then::Send(from, reply));
+        draft.then.push(OnDurable::Send(from, reply));
         self.put(object, version, piece, draft);
     }
 
@@ -741,15 +741,15 @@ impl Pg {
             return;
         }
         if !self.is_recovered() || self.peering.has_backfill_targets() {
-            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_wish()) {
-                self.wish(MonitorRequest::PgTemp(pg_temp));
+            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_reservation()) {
+                self.reservation(MonitorRequest::PgTemp(pg_temp));
             }
             return;
         }
         let Some(map) = &self.map else { return };
         if let Some(pg_temp) = unsettled(map) {
-            if !self.has_wish() {
-                self.wish(MonitorRequest::PgTemp(pg_temp));
+            if !self.has_reservation() {
+                self.reservation(MonitorRequest::PgTemp(pg_temp));
             }
             return;
         }

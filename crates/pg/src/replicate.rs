@@ -11,7 +11,7 @@ use crate::missing::{MissingItem, MissingSet};
 use crate::removal::only_deleted;
 use crate::state::State;
 use crate::version::Version;
-use crate::{Draft, Pg, StoreChange, Then};
+use crate::{Draft, OnDurable, Pg, StoreChange};
 use bytes::Bytes;
 use cairn_types::{Epoch, ObjectKey, OsdId};
 use smallvec::SmallVec;
@@ -181,7 +181,7 @@ impl Pg {
         }
         self.await_copies(id, object, first..=last, waiting, result);
         let mut draft = Draft::default();
-        draft.then.push(Then::Committed(last));
+        draft.then.push(OnDurable::Committed(last));
         self.summarize_before_trim(trim_to);
         self.append(entries, payload, trim_to, draft);
     }
@@ -274,7 +274,7 @@ impl Pg {
         // The object is pulled only after all copies have received the entries.
         self.recovery.begin_redone(object);
         let mut draft = Draft::default();
-        draft.then.push(Then::Committed(last.version));
+        draft.then.push(OnDurable::Committed(last.version));
         self.append_redo(entries, true, trim_to, draft);
     }
 
@@ -419,7 +419,7 @@ impl Pg {
         if self.config.canary(Bug::AckBeforePersist) {
             self.send(from, reply);
         } else {
-            draft.then.push(Then::Send(from, reply));
+            draft.then.push(OnDurable::Send(from, reply));
         }
         Some(draft)
     }

@@ -22,7 +22,7 @@ use crate::piece::{Piece, Progress};
 use crate::recovery::{Moving, Purpose, Wanted};
 use crate::scrub::{CopyState, LOST_MAX};
 use crate::version::Version;
-use crate::{Draft, Pg, Then};
+use crate::{Draft, OnDurable, Pg};
 use bytes::Bytes;
 use cairn_types::{ObjectId, ObjectKey, OsdId, SnapId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,7 +189,7 @@ impl Pg {
             revert.fetching = fetching.map(|source| (source, Progress::START));
         }
         // A read need not see earlier changes before they are durable.
-        self.when_durable(Then::Revert(id));
+        self.when_durable(OnDurable::Revert(id));
     }
 
     /// Requests the next piece of the base, or the change.
@@ -223,7 +223,7 @@ impl Pg {
         let Some(revert) = &mut self.recovery.revert else { return };
         let (object, need, mut draft) = (revert.reversion.object.clone(), revert.need, Draft::default());
         revert.fetching = revert.fetching.take().map(|(source, _)| source).zip(piece.next.clone());
-        draft.then.push(Then::Revert(revert.id));
+        draft.then.push(OnDurable::Revert(revert.id));
         if piece.next.is_none() {
             // The needed version is missing only for its damage.
             let have = if version == need { Version::ZERO } else { version };

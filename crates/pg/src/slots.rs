@@ -19,8 +19,8 @@ use cairn_types::OsdId;
 /// Slots of a group: those requested as primary, and those held on this OSD for another primary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slots {
-    recovery: Wish,
-    backfill: Wish,
+    recovery: Reservation,
+    backfill: Reservation,
     /// Slots held here for the primary on another OSD.
     for_primary: [Option<Lent>; 2],
     /// Number of the latest request, used to recognise answers to earlier ones.
@@ -30,7 +30,7 @@ pub(crate) struct Slots {
 
 /// Request of a primary for slots of one kind.
 #[derive(Clone, Debug, Default)]
-struct Wish {
+struct Reservation {
     stage: Stage,
     round: u32,
     priority: SlotPriority,
@@ -75,7 +75,7 @@ pub(crate) enum SlotState {
 }
 
 impl Slots {
-    fn wish(&mut self, kind: SlotKind) -> &mut Wish {
+    fn reservation(&mut self, kind: SlotKind) -> &mut Reservation {
         match kind {
             SlotKind::Recovery => &mut self.recovery,
             SlotKind::Backfill => &mut self.backfill,
@@ -84,11 +84,11 @@ impl Slots {
 
     /// State of the group's slots as primary.
     pub fn state(&self, kind: SlotKind) -> SlotState {
-        let wish = match kind {
+        let reservation = match kind {
             SlotKind::Recovery => &self.recovery,
             SlotKind::Backfill => &self.backfill,
         };
-        match wish.stage {
+        match reservation.stage {
             Stage::None => SlotState::None,
             Stage::Local | Stage::Others(_) => SlotState::Waiting,
             Stage::Held => SlotState::Held,
@@ -101,8 +101,9 @@ impl Slots {
     }
 
     pub fn is_idle(&self) -> bool {
-        let wishes = [&self.recovery, &self.backfill];
-        wishes.iter().all(|wish| wish.stage == Stage::None) && self.for_primary.iter().all(Option::is_none)
+        let reservations = [&self.recovery, &self.backfill];
+        reservations.iter().all(|reservation| reservation.stage == Stage::None)
+            && self.for_primary.iter().all(Option::is_none)
     }
 }
 
@@ -110,7 +111,7 @@ impl Pg {
     /// Releases all slots of this OSD for the group in a new interval. The other copies do the same.
     pub(crate) fn reset_slots(&mut self) {
         for kind in SlotKind::ALL {
-            let stage = std::mem::take(self.slots.wish(kind)).stage;
+            let stage = std::mem::take(self.slots.reservation(kind)).stage;
             if !matches!(stage, Stage::None | Stage::TooFull { .. }) {
                 self.out.push(Effect::Release(Reservation::local(kind)));
             }
@@ -125,21 +126,21 @@ impl Pg {
     pub(crate) fn has_slots(&mut self, kind: SlotKind, others: Vec<OsdId>, priority: SlotPriority) -> bool {
         debug_assert!(others.is_sorted());
         let now = self.now;
-        let wish = self.slots.wish(kind);
-        match wish.stage {
-            Stage::Held if others.iter().all(|osd| wish.others.contains(osd)) => return true,
+        let reservation = self.slots.reservation(kind);
+        match reservation.stage {
+            Stage::Held if others.iter().all(|osd| reservation.others.contains(osd)) => return true,
             // Another copy is involved. All are asked anew, since the order matters.
             Stage::Held => self.release_slots(kind),
             Stage::TooFull { retry_at } if now < retry_at => return false,
             Stage::TooFull { .. } | Stage::None => {}
             Stage::Local | Stage::Others(_) => {
-                wish.priority = priority;
+                reservation.priority = priority;
                 return false;
             }
         }
         self.slots.round += 1;
         let round = self.slots.round;
-        *self.slots.wish(kind) = Wish { stage: Stage::Local, round, priority, others };
+        *self.slots.reservation(kind) = Reservation { stage: Stage::Local, round, priority, others };
         self.out.push(Effect::Reserve { reservation: Reservation::local(kind), priority });
         self.arm_slot_timer();
         false
@@ -147,7 +148,7 @@ impl Pg {
 
     /// Releases all slots that were granted or requested.
     pub(crate) fn release_slots(&mut self, kind: SlotKind) {
-        let Wish { stage, others, .. } = std::mem::take(self.slots.wish(kind));
+        let Reservation { stage, others, .. } = std::mem::take(self.slots.reservation(kind));
         let asked = match stage {
             Stage::None | Stage::TooFull { .. } => return,
             Stage::Local => 0,
@@ -164,7 +165,7 @@ impl Pg {
     pub(crate) fn on_reserved(&mut self, reservation: Reservation) {
         let (kind, is_local) = reservation.parts();
         if is_local {
-            if self.slots.wish(kind).stage == Stage::Local {
+            if self.slots.reservation(kind).stage == Stage::Local {
                 self.ask_next_copy(kind, 0);
             }
         } else if let Some(lent) = self.slots.lent(kind) {
@@ -191,30 +192,30 @@ impl Pg {
     }
 
     fn ask_next_copy(&mut self, kind: SlotKind, granted: usize) {
-        let wish = self.slots.wish(kind);
-        let (round, priority) = (wish.round, wish.priority);
-        match wish.others.get(granted).copied() {
+        let reservation = self.slots.reservation(kind);
+        let (round, priority) = (reservation.round, reservation.priority);
+        match reservation.others.get(granted).copied() {
             Some(osd) => {
-                wish.stage = Stage::Others(granted);
+                reservation.stage = Stage::Others(granted);
                 self.send(osd, Body::ReserveSlot { kind, priority, round });
             }
-            None => wish.stage = Stage::Held,
+            None => reservation.stage = Stage::Held,
         }
     }
 
     pub(crate) fn on_slot_granted(&mut self, from: OsdId, kind: SlotKind, round: u32) {
-        let wish = self.slots.wish(kind);
-        if let Stage::Others(granted) = wish.stage
-            && wish.round == round
-            && wish.others.get(granted) == Some(&from)
+        let reservation = self.slots.reservation(kind);
+        if let Stage::Others(granted) = reservation.stage
+            && reservation.round == round
+            && reservation.others.get(granted) == Some(&from)
         {
             self.ask_next_copy(kind, granted + 1);
         }
     }
 
     pub(crate) fn on_slot_refused(&mut self, from: OsdId, kind: SlotKind, round: u32) {
-        let wish = self.slots.wish(kind);
-        if wish.round == round && wish.others.contains(&from) {
+        let reservation = self.slots.reservation(kind);
+        if reservation.round == round && reservation.others.contains(&from) {
             if kind == SlotKind::Backfill {
                 self.backfill.refused(from);
             }
@@ -228,7 +229,7 @@ impl Pg {
         self.recovery.lacks_space |=
             kind == SlotKind::Recovery && !self.config.canary(Bug::AwaitBlockedRecovery);
         let retry_at = self.now.plus_ms(self.config.slot_retry_ms);
-        self.slots.wish(kind).stage = Stage::TooFull { retry_at };
+        self.slots.reservation(kind).stage = Stage::TooFull { retry_at };
         self.arm_slot_timer();
     }
 
@@ -277,7 +278,7 @@ impl Pg {
     pub(crate) fn on_slot_timer(&mut self) {
         self.slots.is_timer_armed = false;
         for kind in SlotKind::ALL {
-            let Wish { stage, round, priority, ref others } = *self.slots.wish(kind);
+            let Reservation { stage, round, priority, ref others } = *self.slots.reservation(kind);
             let asked = match stage {
                 Stage::Others(granted) => granted + 1,
                 Stage::Held => others.len(),

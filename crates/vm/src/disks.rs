@@ -1,7 +1,7 @@
 //! The images of a VM: its disks, served to QEMU, and the files that QEMU reads when it starts.
 
 mod drive;
-mod patient;
+mod retrying;
 
 pub use drive::Drive;
 
@@ -19,7 +19,7 @@ use cairn_ha::Halt;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{Disk, DiskKind, ImageId, IoLimits, TPM_STATE_LEN};
 use futures_util::future::{join_all, try_join_all};
-use patient::Patient;
+use retrying::RetryingDisk;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
@@ -99,7 +99,7 @@ impl Disks {
             if arriving.is_none() {
                 fill_variables(&image, uefi_files(hardware.has_secure_boot)[1].as_ref()).await?;
             }
-            let device = Arc::new(Patient { device: drives.device(&image), halt: halts.clone() });
+            let device = Arc::new(RetryingDisk { device: drives.device(&image), halt: halts.clone() });
             let server = Server::new(vec![Export {
                 name: VARIABLES.into(),
                 description: variables.name.clone(),
@@ -117,7 +117,7 @@ impl Disks {
                 run,
                 state,
                 arriving.is_some(),
-                Patient { device: PoolDisk::of(image.clone()), halt: halts },
+                RetryingDisk { device: PoolDisk::of(image.clone()), halt: halts },
             )?);
             drives.fixed.push(image);
         }

@@ -14,10 +14,10 @@ use crate::control::{Action, Host, Request};
 use crate::disks::{Disks, Sizes};
 use crate::error::StartError;
 use crate::firewall::Firewall;
-use crate::migration::{News, Receiver, Sent};
+use crate::migration::{LinkEvent, Receiver, Sent};
 use crate::nat::Nat;
 use crate::qemu::command::Accelerator;
-use crate::qemu::network::{Gate, Port, ports};
+use crate::qemu::network::{Port, PortSwitch, ports};
 use crate::qemu::qmp::Qmp;
 use crate::qemu::sandbox;
 use crate::register::register;
@@ -67,7 +67,7 @@ enum Input {
     /// The other machine waits for the guest.
     Sending(Sent),
     /// News of the process on the other machine.
-    Link(News),
+    Link(LinkEvent),
     /// QEMU's state of a move.
     Migration(String),
     /// The guest's processors were stopped.
@@ -116,7 +116,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
     let (inputs, mut received) = mpsc::unbounded_channel();
     let ports = ports(&start);
     let mut driver = Driver {
-        gate: Gate::new(ports.iter().map(|port| port.name.clone()).collect()),
+        gate: PortSwitch::new(ports.iter().map(|port| port.name.clone()).collect()),
         guard: Guard::default(),
         run,
         start,
@@ -195,7 +195,7 @@ struct Driver {
     node: HostName,
     ports: Vec<Port>,
     guard: Guard,
-    gate: Gate,
+    gate: PortSwitch,
     inputs: mpsc::UnboundedSender<Input>,
     client: Option<Client>,
     firewall: Option<Arc<Firewall>>,

@@ -36,7 +36,7 @@ pub enum Command {
     Lost(Call<osd::Lost>),
     Reweight(Call<osd::Reweight>),
     /// Check whether OSDs are safe to stop together; exit code 3 if not
-    SafeToStop(safe_to_stop::Several),
+    SafeToStop(safe_to_stop::OsdList),
     Scrub(Call<pg::ScrubOsd>),
     Set(Call<osd::Set>),
     Unset(Call<osd::Unset>),

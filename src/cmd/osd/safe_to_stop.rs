@@ -9,13 +9,13 @@ use std::process::ExitCode;
 
 /// Some OSDs.
 #[derive(clap::Args)]
-pub struct Several {
+pub struct OsdList {
     /// OSD ids, such as 3 or osd.3
     #[arg(required = true, value_name = "OSD", value_parser = parse_osd)]
     pub osds: Vec<OsdId>,
 }
 
-pub fn run(context: &Context, Several { osds }: &Several) -> anyhow::Result<ExitCode> {
+pub fn run(context: &Context, OsdList { osds }: &OsdList) -> anyhow::Result<ExitCode> {
     let names = osds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let (check, warnings) = block_on(async {
         let session = context.session().await?;

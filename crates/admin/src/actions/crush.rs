@@ -40,7 +40,7 @@ impl Edited {
 
 // How an edit is made. A doc comment would replace the help of each command.
 #[derive(clap::Args, Clone, Copy, Default)]
-pub(super) struct Manner {
+pub(super) struct EditOptions {
     /// Only show how much data would move, and how full the OSDs would be
     #[arg(long)]
     pub dry_run: bool,
@@ -76,16 +76,19 @@ pub(super) fn refused(refusal: Refusal) -> CallError {
 /// Shows and checks the forecast of changes, and then sends them for the map that it was made from.
 pub(super) async fn edit(
     admin: &Admin,
-    manner: Manner,
+    edit_options: EditOptions,
     changes: impl Fn(&OsdMap) -> anyhow::Result<Vec<CrushChange>>,
 ) -> anyhow::Result<Edited> {
     for _ in 0..ATTEMPTS_MAX {
         let before = admin.mon().osd_map().await?;
-        let edit =
-            CrushEdit { version: before.crush.version, changes: changes(&before)?, pin: !manner.no_pin };
+        let edit = CrushEdit {
+            version: before.crush.version,
+            changes: changes(&before)?,
+            pin: !edit_options.no_pin,
+        };
         let after = preview(&before, &edit).map_err(refused)?;
         let forecast = Forecast::checked(&before, &after, &admin.mon().digest().await?.unwrap_or_default())?;
-        if manner.dry_run {
+        if edit_options.dry_run {
             return Ok(Edited { applied: false, version: before.crush.version, forecast });
         }
         if admin.is_local() {
@@ -131,7 +134,7 @@ pub struct Class {
     #[arg(value_name = "OSD", value_parser = parse_osd, required = true)]
     osds: Vec<OsdId>,
     #[command(flatten)]
-    manner: Manner,
+    edit_options: EditOptions,
 }
 
 impl Action for Class {
@@ -142,7 +145,7 @@ impl Action for Class {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let class = Some(&self.class).filter(|class| *class != NO_CLASS);
         let change = |&osd| CrushChange::Class { osd, class: class.cloned() };
-        let edited = edit(admin, self.manner, |_| Ok(self.osds.iter().map(change).collect())).await?;
+        let edited = edit(admin, self.edit_options, |_| Ok(self.osds.iter().map(change).collect())).await?;
         let osds = text::counted(self.osds.len() as u64, "OSD");
         done(edited.text(&format!("Set class {} on {osds}.", self.class)), edited)
     }
@@ -157,7 +160,7 @@ pub struct Rack {
     #[arg(value_name = "MACHINE", required = true)]
     nodes: Vec<String>,
     #[command(flatten)]
-    manner: Manner,
+    edit_options: EditOptions,
 }
 
 impl Action for Rack {
@@ -168,7 +171,7 @@ impl Action for Rack {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let rack = Some(&self.rack).filter(|rack| *rack != "none");
         let change = |host: &String| CrushChange::Rack { host: host.clone(), rack: rack.cloned() };
-        let edited = edit(admin, self.manner, |_| Ok(self.nodes.iter().map(change).collect())).await?;
+        let edited = edit(admin, self.edit_options, |_| Ok(self.nodes.iter().map(change).collect())).await?;
         done(edited.text(&format!("Set the rack of {} to {}.", self.nodes.join(", "), self.rack)), edited)
     }
 }
@@ -204,8 +207,8 @@ impl Action for SetWeight {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let SetWeight { osd, weight, dry_run } = *self;
         // Moving data is the purpose of a weight.
-        let manner = Manner { dry_run, no_pin: true };
-        let edited = edit(admin, manner, |_| Ok(vec![CrushChange::Weight { osd, weight }])).await?;
+        let edit_options = EditOptions { dry_run, no_pin: true };
+        let edited = edit(admin, edit_options, |_| Ok(vec![CrushChange::Weight { osd, weight }])).await?;
         done(edited.text(&format!("{osd} has CRUSH weight {weight}.")), edited)
     }
 }
@@ -223,7 +226,7 @@ pub struct Set {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    manner: Manner,
+    edit_options: EditOptions,
 }
 
 /// Each OSD, with the name of each host that it is below.
@@ -271,7 +274,7 @@ impl Action for Set {
             }
             Ok(vec![CrushChange::Replace { bytes: binary::encode(&crush).map_err(invalid)?.into() }])
         };
-        let edited = edit(admin, self.manner, changes).await?;
+        let edited = edit(admin, self.edit_options, changes).await?;
         done(edited.text(&format!("The CRUSH map has version {}.", edited.version)), edited)
     }
 }

@@ -1,6 +1,6 @@
 //! Creates, changes and removes pools.
 
-use super::crush::{Manner, edit, refused};
+use super::crush::{EditOptions, edit, refused};
 use super::pool_coding::{self, Choice};
 use super::pool_replicas::Replicas;
 use super::pool_rule::{RuleOptions, too_few_domains};
@@ -129,7 +129,7 @@ pub struct Set {
     #[command(flatten)]
     placement: RuleOptions,
     #[command(flatten)]
-    manner: Manner,
+    edit_options: EditOptions,
 }
 
 // A role on one pool does not suffice: its quota and its size bound what it takes from the others.
@@ -143,11 +143,11 @@ impl Action for Set {
         if !self.more.is_empty() {
             self.check_several()?;
         }
-        if key == "coding" && !self.manner.no_pin {
+        if key == "coding" && !self.edit_options.no_pin {
             return Choice::parse(value).map(drop);
         }
         let is_rule = key != "trash" && key != "coding" && matches!(parse(key, value)?, PoolSetting::Rule(_));
-        if !is_rule && (self.manner.dry_run || self.manner.no_pin) {
+        if !is_rule && (self.edit_options.dry_run || self.edit_options.no_pin) {
             return Err(invalid(
                 "--dry-run and --no-pin apply only to --class, --failure-domain and rule; --dry-run also to coding",
             ));
@@ -162,7 +162,7 @@ impl Action for Set {
         };
         if key == "coding" {
             let (text, value, forecast) =
-                pool_coding::set(admin, &name, Choice::parse(&value)?, self.manner.dry_run).await?;
+                pool_coding::set(admin, &name, Choice::parse(&value)?, self.edit_options.dry_run).await?;
             return done(text, Setting { name, key, value, forecast: Some(forecast) });
         }
         if matches!(parse(&key, &value), Ok(PoolSetting::Rule(_))) {
@@ -256,7 +256,7 @@ impl Set {
                 (rule.name(), CrushChange::PoolRule { pool, rule })
             }
         };
-        let edited = edit(admin, self.manner, |_| Ok(vec![change.clone()])).await?;
+        let edited = edit(admin, self.edit_options, |_| Ok(vec![change.clone()])).await?;
         let key = self.key.clone().unwrap_or_else(|| "rule".to_owned());
         let text = edited.text(&format!("Set pool '{name}': {key} = {value}."));
         done(text, Setting { name, key, value, forecast: Some(edited.forecast) })

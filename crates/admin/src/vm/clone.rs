@@ -104,7 +104,7 @@ impl Cloning<'_> {
         let filled = async {
             self.fill(vm, snapshot, is_full, &mut hardware, &mut images).await?;
             if let Some(seed) = seed {
-                let pool = vm.admin.pool(self.pool.unwrap_or(snapshot.shelf.pool.pool_name())).await?;
+                let pool = vm.admin.pool(self.pool.unwrap_or(snapshot.store.pool.pool_name())).await?;
                 let image =
                     images.store(&pool, &format!("{}.seed", self.new), seed.len() as u64, seed).await?;
                 first_boot::set_user_data(&mut hardware, Some(image));

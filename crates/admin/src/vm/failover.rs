@@ -5,7 +5,7 @@ use super::demotions::Demotion;
 use super::heads::{Head, Link, Origin};
 use super::lease::Lease;
 use super::owner::{owner, set_owner};
-use super::records::Shelf;
+use super::records::RecordStore;
 use super::rollback::hardware_of;
 use super::snapshots::{Kind, Snapshot, has_twin, part, remove_part, with_uuid};
 use super::subject::name_of;
@@ -35,7 +35,7 @@ async fn last_snapshot<A: AdminIo>(
             "VM {} is a mirror already, and follows the other cluster",
             vm.name
         );
-        if let Some(begun) = Snapshot::load(&Shelf::of_vm(&pool, vm.uuid()), &head.snapshot).await? {
+        if let Some(begun) = Snapshot::load(&RecordStore::of_vm(&pool, vm.uuid()), &head.snapshot).await? {
             return Ok(begun);
         }
     }
@@ -50,7 +50,7 @@ async fn last_snapshot<A: AdminIo>(
     let name = snapshot_name(at, Some(vm.line().await?));
     let snapshot = vm.draft(&name, Kind::Scheduled, "the last state before a demotion").await?;
     snapshot.store().await?;
-    snapshot.record.head(Origin::DemotedHere).store(&snapshot.shelf.pool).await?;
+    snapshot.record.head(Origin::DemotedHere).store(&snapshot.store.pool).await?;
     Ok(snapshot)
 }
 
@@ -126,7 +126,7 @@ impl Promotion {
             let _ = admin.change(VmScheduleCommand::Run(VmJob::own(vm.name.clone(), None)).into()).await;
         }
         for (pool, head) in own {
-            if head.origin != Origin::DemotedHere && pool.pool_id() != snapshot.shelf.pool.pool_id() {
+            if head.origin != Origin::DemotedHere && pool.pool_id() != snapshot.store.pool.pool_id() {
                 let pool = pool.pool_name();
                 progress::note(&format!(
                     "the images of its other mirror stay: `cairn image ls {pool}` lists them"
@@ -175,7 +175,7 @@ impl Promotion {
             text::age(pool.client().now().since_ms(head.created))
         );
         let snapshot =
-            Snapshot::load(&Shelf::of_vm(pool, head.uuid), &head.snapshot).await?.ok_or_else(none)?;
+            Snapshot::load(&RecordStore::of_vm(pool, head.uuid), &head.snapshot).await?.ok_or_else(none)?;
         ensure!(
             snapshot.is_complete(),
             "a demotion was interrupted: complete it first with `cairn vm demote {name}`"
@@ -262,7 +262,7 @@ async fn promote<A: AdminIo>(
             set_owner(&disk.pool, &disk.id, vm.uuid()).await?;
         }
     }
-    Link::arrived(&snapshot.shelf, snap).await?;
+    Link::arrived(&snapshot.store, snap).await?;
     // From here on it is a rollback like any other, so no head is left that could undo later writes.
     let vm = vm.set_hold(Some(rollback)).await?;
     for (pool, _) in heads.iter().filter(|(_, head)| head.uuid == vm.uuid()) {

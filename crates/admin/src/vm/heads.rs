@@ -1,6 +1,6 @@
 //! How far the mirror of a VM is.
 
-use super::records::Shelf;
+use super::records::RecordStore;
 use crate::io::{ClientIo, PoolIo, within};
 use crate::progress;
 use cairn_ha::VmName;
@@ -41,9 +41,9 @@ impl Head {
         let (map, mut all) = (client.refresh().await?, Vec::new());
         let pools: Vec<PoolId> = map.pools.keys().copied().collect();
         for pool in pools {
-            let shelf = Shelf::new(&client.pool_with_id(pool).await?, HEADS);
-            match within(client, LIST_TIMEOUT, shelf.all::<Head>("")).await {
-                Some(heads) => all.extend(heads?.into_iter().map(|head| (shelf.pool.clone(), head))),
+            let store = RecordStore::new(&client.pool_with_id(pool).await?, HEADS);
+            match within(client, LIST_TIMEOUT, store.all::<Head>("")).await {
+                Some(heads) => all.extend(heads?.into_iter().map(|head| (store.pool.clone(), head))),
                 None => progress::note(&format!("pool {pool} does not answer, so its mirrors are left out")),
             }
         }
@@ -59,15 +59,15 @@ impl Head {
     }
 
     pub async fn load<P: PoolIo>(pool: &P, uuid: u128) -> anyhow::Result<Option<Head>> {
-        Shelf::new(pool, HEADS).get(&format!("{uuid:032x}")).await
+        RecordStore::new(pool, HEADS).get(&format!("{uuid:032x}")).await
     }
 
     pub async fn store<P: PoolIo>(&self, pool: &P) -> anyhow::Result<()> {
-        Shelf::new(pool, HEADS).put(&format!("{:032x}", self.uuid), self).await
+        RecordStore::new(pool, HEADS).put(&format!("{:032x}", self.uuid), self).await
     }
 
     pub async fn clear<P: PoolIo>(pool: &P, uuid: u128) -> anyhow::Result<()> {
-        Shelf::new(pool, HEADS).remove(&format!("{uuid:032x}")).await
+        RecordStore::new(pool, HEADS).remove(&format!("{uuid:032x}")).await
     }
 }
 
@@ -81,12 +81,12 @@ pub struct Link {
 }
 
 impl Link {
-    pub async fn load<P: PoolIo>(shelf: &Shelf<P>) -> anyhow::Result<Link> {
-        Ok(shelf.get(LINK).await?.unwrap_or_default())
+    pub async fn load<P: PoolIo>(store: &RecordStore<P>) -> anyhow::Result<Link> {
+        Ok(store.get(LINK).await?.unwrap_or_default())
     }
 
-    pub async fn arrived<P: PoolIo>(shelf: &Shelf<P>, snapshot: &str) -> anyhow::Result<()> {
-        shelf.put(LINK, &Link { common: Some(snapshot.to_owned()), sending: None }).await
+    pub async fn arrived<P: PoolIo>(store: &RecordStore<P>, snapshot: &str) -> anyhow::Result<()> {
+        store.put(LINK, &Link { common: Some(snapshot.to_owned()), sending: None }).await
     }
 
     pub fn needs(&self, snapshot: &str) -> bool {

@@ -2,7 +2,7 @@
 //! a client that has died.
 
 use super::Subject;
-use super::records::Shelf;
+use super::records::RecordStore;
 use crate::Refused;
 use crate::io::{AdminIo, ClientIo, PoolIo};
 use cairn_client::{Ack, Notice, ObjectIo, OpError, WatchHandler};
@@ -32,8 +32,8 @@ impl Lease {
         }
     }
 
-    pub fn object<P: PoolIo>(self, shelf: &Shelf<P>) -> Shelf<P> {
-        Shelf::new(&shelf.pool, &format!("{}.{}", shelf.object, self.name()))
+    pub fn object<P: PoolIo>(self, store: &RecordStore<P>) -> RecordStore<P> {
+        RecordStore::new(&store.pool, &format!("{}.{}", store.object, self.name()))
     }
 }
 
@@ -52,18 +52,18 @@ impl<'a, A: AdminIo> Subject<'a, A> {
         lease: Lease,
         work: impl AsyncFnOnce(Subject<'a, A>) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let (shelf, mut waited) = (lease.object(&self.shelf().await?), Duration::ZERO);
-        shelf.run(OpKind::Create { exclusive: false }).await?;
+        let (store, mut waited) = (lease.object(&self.store().await?), Duration::ZERO);
+        store.run(OpKind::Create { exclusive: false }).await?;
         loop {
-            let watch = shelf.pool.watch(&shelf.object, Arc::new(Silent)).await?;
-            if matches!(shelf.run(OpKind::ListWatchers).await?, Some(OpOutput::Watchers(all)) if all.len() == 1)
+            let watch = store.pool.watch(&store.object, Arc::new(Silent)).await?;
+            if matches!(store.run(OpKind::ListWatchers).await?, Some(OpOutput::Watchers(all)) if all.len() == 1)
             {
                 let outcome = Box::pin(async { work(self.again().await?).await }).await;
                 // Otherwise it ends with the session.
-                let _ = shelf.pool.unwatch(&watch).await;
+                let _ = store.pool.unwatch(&watch).await;
                 return outcome;
             }
-            shelf.pool.unwatch(&watch).await?;
+            store.pool.unwatch(&watch).await?;
             if waited > PATIENCE {
                 let why = format!(
                     "another command or a schedule works on a {} of VM {}; retry",

@@ -4,7 +4,7 @@
 
 use super::copies::NewImages;
 use super::heads::{LINK, Link, Origin};
-use super::records::Shelf;
+use super::records::RecordStore;
 use super::snapshots::Snapshot;
 use super::{Found, Subject, promotions};
 use crate::dependants::schedules;
@@ -52,7 +52,7 @@ impl<A: AdminIo> Subject<'_, A> {
     }
 
     /// Its records in another cluster.
-    pub async fn shelf_in(&self, (to, id): &(Destination, PoolId)) -> anyhow::Result<Shelf<A::Pool>> {
+    pub async fn shelf_in(&self, (to, id): &(Destination, PoolId)) -> anyhow::Result<RecordStore<A::Pool>> {
         let map = schedules(self.admin.mon(), Query::SchedulesToRun).await?;
         let peer = map.peers.get(&to.peer).with_context(|| format!("there is no cluster '{}'", to.peer))?;
         let pool = self.admin.reach(peer).await?.pool_with_id(*id).await?;
@@ -61,17 +61,17 @@ impl<A: AdminIo> Subject<'_, A> {
             // The name is only shown, and the next run tries again.
             let _ = self.admin.change(Request::Schedule(ScheduleCommand::NamePool(named))).await;
         }
-        Ok(Shelf::of_vm(&pool, self.uuid()))
+        Ok(RecordStore::of_vm(&pool, self.uuid()))
     }
 
     /// Brings its mirror to a snapshot. The caller has the lease for the mirror.
     pub async fn send(
         &self,
         snapshot: &Snapshot<A::Pool>,
-        there: &Shelf<A::Pool>,
+        there: &RecordStore<A::Pool>,
         origin: Origin,
     ) -> anyhow::Result<()> {
-        let (here, name) = (self.shelf().await?, &snapshot.record.name);
+        let (here, name) = (self.store().await?, &snapshot.record.name);
         if let Some(earlier) = Link::load(&here).await?.sending.filter(|earlier| earlier != name)
             && let Some(earlier) = Snapshot::load(&here, &earlier).await?
             && earlier.parts().await.is_ok()
@@ -84,8 +84,8 @@ impl<A: AdminIo> Subject<'_, A> {
     async fn deliver(
         &self,
         snapshot: &Snapshot<A::Pool>,
-        here: &Shelf<A::Pool>,
-        there: &Shelf<A::Pool>,
+        here: &RecordStore<A::Pool>,
+        there: &RecordStore<A::Pool>,
         origin: Origin,
     ) -> anyhow::Result<()> {
         let (mut record, snap) = (snapshot.record.clone(), snapshot.record.name.as_str());
@@ -113,7 +113,7 @@ impl<A: AdminIo> Subject<'_, A> {
             let id = image::id_of(&there.pool, &sent.name).await?;
             *reference = ImageId { pool: there.pool.pool_id(), name: sent.name, id: Some(id) };
         }
-        let mut arrived = Snapshot { shelf: there.clone(), record };
+        let mut arrived = Snapshot { store: there.clone(), record };
         arrived.complete().await?;
         arrived.record.head(origin).store(&there.pool).await?;
         Link::arrived(there, snap).await?;
@@ -121,7 +121,7 @@ impl<A: AdminIo> Subject<'_, A> {
     }
 
     /// Returns an image of the other cluster that equals one that guests only read. It is copied if there is none.
-    async fn share(&self, image: &Found<A::Pool>, there: &Shelf<A::Pool>) -> anyhow::Result<ImageId> {
+    async fn share(&self, image: &Found<A::Pool>, there: &RecordStore<A::Pool>) -> anyhow::Result<ImageId> {
         let (key, client) = (format!("copy/{}", image.state().await?), there.pool.client());
         if let Some((known, state)) = there.get::<(ImageId, State)>(&key).await?
             && let Some(copy) = Found::find(client, &known).await?

@@ -1,7 +1,7 @@
 //! Tells the other cluster that a VM was promoted here. Its images cannot: either side may have replaced all of them
 //! since, and then a transfer would go through and prune the snapshots of the VM here.
 
-use super::records::Shelf;
+use super::records::RecordStore;
 use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use cairn_client::image::ImageError;
 use cairn_mon_api::hardware::Hold;
@@ -25,12 +25,12 @@ fn key(uuid: u128) -> String {
 
 /// The VM must no longer be held as a mirror.
 pub async fn record<P: PoolIo>(pool: &P, uuid: u128, snapshot: &str) -> anyhow::Result<()> {
-    Shelf::new(pool, OBJECT).put(&key(uuid), &Promotion { uuid, snapshot: snapshot.to_owned() }).await
+    RecordStore::new(pool, OBJECT).put(&key(uuid), &Promotion { uuid, snapshot: snapshot.to_owned() }).await
 }
 
 /// The snapshot at which the cluster of this pool has promoted a VM that it still uses.
 pub async fn since<P: PoolIo>(pool: &P, uuid: u128) -> anyhow::Result<Option<String>> {
-    Ok(Shelf::new(pool, OBJECT).get::<Promotion>(&key(uuid)).await?.map(|it| it.snapshot))
+    Ok(RecordStore::new(pool, OBJECT).get::<Promotion>(&key(uuid)).await?.map(|it| it.snapshot))
 }
 
 /// Fails if the cluster of this pool uses the VM.
@@ -43,8 +43,8 @@ pub async fn check<A: AdminIo>(pool: &A::Pool, vm: &super::Subject<'_, A>) -> an
 
 /// Forgets the promotions of VMs that were removed or demoted.
 pub async fn forget_promotions<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
-    let (shelf, mon) = (Shelf::new(pool, OBJECT), pool.client().mon());
-    let promotions: Vec<Promotion> = shelf.all("").await?;
+    let (store, mon) = (RecordStore::new(pool, OBJECT), pool.client().mon());
+    let promotions: Vec<Promotion> = store.all("").await?;
     if promotions.is_empty() {
         return Ok(());
     }
@@ -55,7 +55,7 @@ pub async fn forget_promotions<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
             None => true,
         };
         if has_ended {
-            shelf.remove(&key(uuid)).await?;
+            store.remove(&key(uuid)).await?;
         }
     }
     Ok(())
@@ -63,7 +63,8 @@ pub async fn forget_promotions<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
 
 /// Forgets the promotion of a VM. Where that fails, the mgr makes up for it with [`forget_promotions`].
 pub async fn end<P: PoolIo>(client: &impl ClientIo<Pool = P>, uuid: u128) {
-    let end = async |pool| Shelf::new(&client.pool_with_id(pool).await?, OBJECT).remove(&key(uuid)).await;
+    let end =
+        async |pool| RecordStore::new(&client.pool_with_id(pool).await?, OBJECT).remove(&key(uuid)).await;
     if let Ok(map) = client.refresh().await {
         join_all(map.pools.keys().map(|pool| crate::io::within(client, POOL_TIMEOUT, end(*pool)))).await;
     }

@@ -16,18 +16,18 @@ const PAGE: u32 = 64;
 
 /// An object with records.
 #[derive(Clone)]
-pub struct Shelf<P = cairn_client::Pool> {
+pub struct RecordStore<P = cairn_client::Pool> {
     pub pool: P,
     pub object: String,
 }
 
-impl<P: PoolIo> Shelf<P> {
-    pub fn new(pool: &P, object: &str) -> Shelf<P> {
-        Shelf { pool: pool.with_timeout(OPERATION_TIMEOUT), object: object.to_owned() }
+impl<P: PoolIo> RecordStore<P> {
+    pub fn new(pool: &P, object: &str) -> RecordStore<P> {
+        RecordStore { pool: pool.with_timeout(OPERATION_TIMEOUT), object: object.to_owned() }
     }
 
-    pub fn of_vm(pool: &P, uuid: u128) -> Shelf<P> {
-        Shelf::new(pool, &format!("cairn_vm.{uuid:032x}"))
+    pub fn of_vm(pool: &P, uuid: u128) -> RecordStore<P> {
+        RecordStore::new(pool, &format!("cairn_vm.{uuid:032x}"))
     }
 
     /// Works in a full pool, where snapshots must be removable. A missing object has no output.

@@ -70,7 +70,7 @@ pub async fn run(
             // Also after a failure: old snapshots may be what fills the cluster.
             let pruned = vm.alone(Lease::Snapshots, async |vm| {
                 vm.check_whole()?;
-                prune(vm.snapshots().await?, &Link::load(&vm.shelf().await?).await?, surplus).await
+                prune(vm.snapshots().await?, &Link::load(&vm.store().await?).await?, surplus).await
             });
             let pruned = pruned.await;
             Ok(made?.and(pruned).context("cannot remove old snapshots"))
@@ -102,7 +102,7 @@ async fn snapshot(
     vm.check_whole()?;
     check_images(vm).await?;
     let name = snapshot_name(at, if plan.to.is_some() { Some(vm.line().await?) } else { None });
-    let snapshot = match Snapshot::load(&vm.shelf().await?, &name).await?.filter(Snapshot::is_complete) {
+    let snapshot = match Snapshot::load(&vm.store().await?, &name).await?.filter(Snapshot::is_complete) {
         Some(earlier) => earlier,
         None => vm.take(&name, Kind::Scheduled, "", true).await?,
     };

@@ -6,7 +6,7 @@
 use super::canary::Canary;
 use super::heads::{Head, Origin};
 use super::lease::Lease;
-use super::records::Shelf;
+use super::records::RecordStore;
 use super::{Found, Subject};
 use crate::error::{invalid, missing};
 use crate::io::{AdminIo, ClientIo, PoolIo, within};
@@ -77,7 +77,7 @@ impl Record {
 /// A record, and where it is.
 #[derive(Clone)]
 pub struct Snapshot<P = cairn_client::Pool> {
-    pub shelf: Shelf<P>,
+    pub store: RecordStore<P>,
     pub record: Record,
 }
 
@@ -103,8 +103,8 @@ pub async fn remove_part<P: PoolIo>(image: &Found<P>, snap: &str) -> Result<(), 
     opened.remove_snapshot(snap).await.and(opened.close().await)
 }
 
-pub async fn on<P: PoolIo>(shelf: &Shelf<P>) -> anyhow::Result<Vec<Snapshot<P>>> {
-    Ok(shelf.all(PREFIX).await?.into_iter().map(|record| Snapshot { shelf: shelf.clone(), record }).collect())
+pub async fn on<P: PoolIo>(store: &RecordStore<P>) -> anyhow::Result<Vec<Snapshot<P>>> {
+    Ok(store.all(PREFIX).await?.into_iter().map(|record| Snapshot { store: store.clone(), record }).collect())
 }
 
 /// The snapshots of a VM, oldest first.
@@ -123,10 +123,10 @@ pub async fn with_uuid<P: PoolIo>(
 ) -> anyhow::Result<Vec<Snapshot<P>>> {
     let map = client.refresh().await?;
     let read = |pool| async move {
-        let shelf = Shelf::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
+        let store = RecordStore::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
         match hardware.pools().contains(&pool) {
-            true => on(&shelf).await,
-            false => Ok(within(client, OTHER_POOL_TIMEOUT, on(&shelf))
+            true => on(&store).await,
+            false => Ok(within(client, OTHER_POOL_TIMEOUT, on(&store))
                 .await
                 .and_then(Result::ok)
                 .unwrap_or_default()),
@@ -143,11 +143,11 @@ pub async fn has_twin<P: PoolIo>(hardware: &Hardware, snapshots: &[Snapshot<P>])
     if hardware.hold == Some(Hold::Mirror) {
         return Ok(false);
     }
-    let shelves: BTreeMap<PoolId, &Shelf<P>> =
-        snapshots.iter().map(|it| (it.shelf.pool.pool_id(), &it.shelf)).collect();
-    for shelf in shelves.into_values() {
-        if let Some(head) = Head::load(&shelf.pool, hardware.uuid).await?
-            && let Some(snapshot) = Snapshot::load(shelf, &head.snapshot).await?
+    let shelves: BTreeMap<PoolId, &RecordStore<P>> =
+        snapshots.iter().map(|it| (it.store.pool.pool_id(), &it.store)).collect();
+    for store in shelves.into_values() {
+        if let Some(head) = Head::load(&store.pool, hardware.uuid).await?
+            && let Some(snapshot) = Snapshot::load(store, &head.snapshot).await?
             && let Some((part, _)) = snapshot.existing().await?.first()
             && part.is_mirror().await?
         {
@@ -167,7 +167,7 @@ pub async fn one_side<P: PoolIo>(
         let mut side = None;
         for image in snapshot.record.vm.hardware.written_images() {
             if !is_mirror.contains_key(image) {
-                let known = match Found::find(snapshot.shelf.pool.client(), image).await? {
+                let known = match Found::find(snapshot.store.pool.client(), image).await? {
                     Some(found) => Some(found.is_mirror().await?),
                     None => None,
                 };
@@ -183,15 +183,15 @@ pub async fn one_side<P: PoolIo>(
 }
 
 impl<P: PoolIo> Snapshot<P> {
-    pub async fn load(shelf: &Shelf<P>, name: &str) -> anyhow::Result<Option<Snapshot<P>>> {
-        Ok(shelf
+    pub async fn load(store: &RecordStore<P>, name: &str) -> anyhow::Result<Option<Snapshot<P>>> {
+        Ok(store
             .get(&format!("{PREFIX}{name}"))
             .await?
-            .map(|record| Snapshot { shelf: shelf.clone(), record }))
+            .map(|record| Snapshot { store: store.clone(), record }))
     }
 
     pub async fn store(&self) -> anyhow::Result<()> {
-        self.shelf.put(&format!("{PREFIX}{}", self.record.name), &self.record).await
+        self.store.put(&format!("{PREFIX}{}", self.record.name), &self.record).await
     }
 
     pub fn is_complete(&self) -> bool {
@@ -212,7 +212,7 @@ impl<P: PoolIo> Snapshot<P> {
     pub async fn existing(&self) -> anyhow::Result<Vec<(Found<P>, image::Snapshot)>> {
         let mut all = Vec::new();
         for image in self.record.vm.hardware.written_images() {
-            if let Some(found) = Found::find(self.shelf.pool.client(), image).await?
+            if let Some(found) = Found::find(self.store.pool.client(), image).await?
                 && let Some(part) = part(&found, &self.record.name).await?
                 && self.has(image, &part)
             {
@@ -287,7 +287,7 @@ impl<P: PoolIo> Snapshot<P> {
 
     /// Leaves the snapshots of its images.
     pub async fn remove_record(self) -> anyhow::Result<()> {
-        self.shelf.remove(&format!("{PREFIX}{}", self.record.name)).await
+        self.store.remove(&format!("{PREFIX}{}", self.record.name)).await
     }
 
     /// Removes one that is of no use. A failure costs only space.
@@ -317,7 +317,7 @@ impl<A: AdminIo> Subject<'_, A> {
         let (name, note, vm) = (name.to_owned(), note.to_owned(), self.definition().await?);
         let record =
             Record { name, kind, created: self.client.now(), note, frozen: false, vm, parts: Vec::new() };
-        Ok(Snapshot { shelf: self.shelf().await?, record })
+        Ok(Snapshot { store: self.store().await?, record })
     }
 
     /// Takes a snapshot. `freezes` asks the guest agent, if there is one, to freeze the file systems meanwhile.
@@ -410,9 +410,9 @@ impl<A: AdminIo> Subject<'_, A> {
 pub async fn forget<P: PoolIo>(client: &impl ClientIo<Pool = P>, hardware: &Hardware) -> anyhow::Result<()> {
     let map = client.refresh().await?;
     for pool in hardware.pools().into_iter().filter(|pool| map.pools.contains_key(pool)) {
-        let shelf = Shelf::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
-        Head::clear(&shelf.pool, hardware.uuid).await?;
-        for object in Lease::ALL.map(|lease| lease.object(&shelf)).into_iter().chain([shelf]) {
+        let store = RecordStore::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
+        Head::clear(&store.pool, hardware.uuid).await?;
+        for object in Lease::ALL.map(|lease| lease.object(&store)).into_iter().chain([store]) {
             object.run(OpKind::Delete).await?;
         }
     }

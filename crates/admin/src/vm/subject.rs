@@ -1,6 +1,6 @@
 //! The VM that a procedure works on.
 
-use super::records::Shelf;
+use super::records::RecordStore;
 use super::{Found, first_boot};
 use crate::io::{AdminIo, ClientIo, MonIo};
 use anyhow::{Context as _, bail, ensure};
@@ -56,11 +56,11 @@ impl<'a, A: AdminIo> Subject<'a, A> {
     }
 
     /// Where its new records go.
-    pub async fn shelf(&self) -> anyhow::Result<Shelf<A::Pool>> {
+    pub async fn store(&self) -> anyhow::Result<RecordStore<A::Pool>> {
         let first_pool = |hardware: &Hardware| hardware.written_images().map(|image| image.pool).min();
         let pool = first_pool(&self.whole.hardware).or(first_pool(self.whole.current()));
         let pool = pool.with_context(|| format!("VM {} has no disk: add one first", self.name))?;
-        Ok(Shelf::of_vm(&self.client.pool_with_id(pool).await?, self.uuid()))
+        Ok(RecordStore::of_vm(&self.client.pool_with_id(pool).await?, self.uuid()))
     }
 
     /// What a snapshot or backup keeps of it: what its guest has, without pending changes. Images get their ids, so

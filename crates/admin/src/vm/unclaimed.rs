@@ -6,7 +6,7 @@
 
 use super::canary::Canary;
 use super::owner::{NOBODY, owner};
-use super::records::Shelf;
+use super::records::RecordStore;
 use crate::dependants::{if_allowed, leads_to};
 use crate::io::{AdminIo, ClientIo, MonIo, PoolIo, within};
 use crate::session::IMAGE_TIMEOUT;
@@ -26,8 +26,8 @@ struct Entry {
     session: u64,
 }
 
-fn shelf<P: PoolIo>(pool: &P) -> Shelf<P> {
-    Shelf::new(pool, "cairn_unclaimed")
+fn store<P: PoolIo>(pool: &P) -> RecordStore<P> {
+    RecordStore::new(pool, "cairn_unclaimed")
 }
 
 /// Lists and locks the image that `create` makes.
@@ -37,7 +37,7 @@ pub async fn make<P: PoolIo>(
     create: impl Future<Output = Result<Image<P>, ImageError>>,
 ) -> anyhow::Result<Image<P>> {
     make_way(pool, name).await?;
-    shelf(pool).put(name, &Entry { name: name.to_owned(), session: pool.client_id() }).await?;
+    store(pool).put(name, &Entry { name: name.to_owned(), session: pool.client_id() }).await?;
     let image = Box::pin(create).await?;
     image.acquire_lock().await?;
     Ok(image)
@@ -47,7 +47,7 @@ pub async fn make<P: PoolIo>(
 pub async fn release<P: PoolIo>(pool: &P, image: &Image<P>) -> anyhow::Result<()> {
     // Either of them is enough for that.
     let closed = image.close().await;
-    shelf(pool).remove(&image.info().name).await.and(closed.map_err(Into::into))
+    store(pool).remove(&image.info().name).await.and(closed.map_err(Into::into))
 }
 
 /// Lets images stay that leave their VM. Their creator may have been killed before it released them.
@@ -59,7 +59,7 @@ pub async fn spare<'a, A: AdminIo>(admin: &A, images: impl Iterator<Item = &'a I
     let Ok(client) = admin.client().await else { return };
     let spared = async {
         for image in images {
-            shelf(&client.pool_with_id(image.pool).await?).remove(&image.name).await?;
+            store(&client.pool_with_id(image.pool).await?).remove(&image.name).await?;
         }
         anyhow::Ok(())
     };
@@ -74,7 +74,7 @@ fn is_in_use(outcome: &anyhow::Result<()>) -> bool {
 /// Frees a name that a killed command has taken.
 pub async fn make_way<P: PoolIo>(pool: &P, name: &str) -> anyhow::Result<()> {
     let mut waited = Duration::ZERO;
-    while let Some(entry) = shelf(pool).get::<Entry>(name).await? {
+    while let Some(entry) = store(pool).get::<Entry>(name).await? {
         let settled = entry.settle(pool).await;
         if !is_in_use(&settled) || waited > PATIENCE {
             return settled;
@@ -87,13 +87,13 @@ pub async fn make_way<P: PoolIo>(pool: &P, name: &str) -> anyhow::Result<()> {
 
 /// Removes the images that killed commands have left in a pool.
 pub async fn remove_abandoned<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
-    let (mut earlier, mut outcome) = (shelf(pool).all::<Entry>("").await?, Ok(()));
+    let (mut earlier, mut outcome) = (store(pool).all::<Entry>("").await?, Ok(()));
     for _ in 0..LOOKS_MAX {
         if !earlier.is_empty() {
             pool.client().sleep(PATIENCE).await;
         }
         for entry in std::mem::take(&mut earlier) {
-            if shelf(pool).get(&entry.name).await?.as_ref() == Some(&entry) {
+            if store(pool).get(&entry.name).await?.as_ref() == Some(&entry) {
                 match entry.settle(pool).await {
                     settled if is_in_use(&settled) => earlier.push(entry),
                     settled => outcome = outcome.and(settled),
@@ -112,7 +112,7 @@ impl Entry {
             Ok(_) | Err(ImageError::NotFound { .. }) => {}
             Err(error) => return Err(error.into()),
         }
-        shelf(pool).remove(&self.name).await
+        store(pool).remove(&self.name).await
     }
 
     async fn remove<P: PoolIo>(&self, pool: &P, id: &str) -> anyhow::Result<()> {

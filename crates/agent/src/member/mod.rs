@@ -246,7 +246,7 @@ impl Driver {
             Effect::Cancel(task) => drop(self.working.remove(&task)),
             Effect::End(task, result) => {
                 self.working.remove(&task);
-                self.tell(TaskCommand::End { task, node, agent, result }, move |_| Event::Told(task));
+                self.tell(TaskCommand::End { task, node, agent, result }, move |_| Event::EndReported(task));
             }
         }
     }

@@ -21,7 +21,7 @@ const JSON: &str = "application/json";
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-struct Manner {
+struct ActionOptions {
     /// With `false`, the answer does not wait for VMs and machines to do what the action has begun.
     wait: Option<bool>,
 }
@@ -33,9 +33,9 @@ pub fn add(routes: Routes) -> Routes {
         paths.add_path_operation(path, vec![HttpMethod::Post], describe(action));
         let handler = move |State(cluster): State<Cluster>,
                             caller: Identity,
-                            Query(manner): Query<Manner>,
+                            Query(options): Query<ActionOptions>,
                             Json(fields): Json<Value>| async move {
-            cluster.act_as(action, &caller, &fields, manner.wait.unwrap_or(true)).await.map(Json)
+            cluster.act_as(action, &caller, &fields, options.wait.unwrap_or(true)).await.map(Json)
         };
         routes.add(Need::ChangeSomeOf(action.right), (Vec::new(), paths, post(handler)))
     })
@@ -54,7 +54,7 @@ fn describe(action: &Entry) -> Operation {
         .tag("actions")
         .operation_id(Some(action.command.replace([' ', '-'], "_")))
         .summary(action.summary())
-        .parameters(Some(Manner::into_params(|| None)))
+        .parameters(Some(ActionOptions::into_params(|| None)))
         .request_body(Some(request.build()))
         .response("200", answer)
         .build()

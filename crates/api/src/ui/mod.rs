@@ -2,15 +2,17 @@
 //!
 //! | what | module |
 //! |---|---|
-//! | who may ask; without I/O | `door` |
+//! | who may ask; without I/O | `access_key` |
 //! | the page: HTML, CSS and JavaScript, as they are sent | `page` |
 
-mod door;
+mod access;
 mod page;
 
 pub use page::{SIGN_IN, answer, is_screen};
 
 use crate::{Identity, Problem};
+use access::Access;
+pub use access::AccessKey;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -20,8 +22,6 @@ use axum::http::header::{
 };
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-pub use door::Door;
-use door::Passage;
 use std::sync::Arc;
 
 /// The page loads nothing from elsewhere, and no other page can show it or send forms to it.
@@ -35,9 +35,9 @@ const SECURITY: [(HeaderName, &str); 4] = [
     (CACHE_CONTROL, "no-store"),
 ];
 
-/// The API and the web UI for whoever has the link of a door. They act as `owner`.
-pub fn behind(door: Door, owner: Identity, api: Router) -> Router {
-    secured(api.fallback(answer).layer(from_fn_with_state(Arc::new((door, owner)), enter)))
+/// The API and the web UI for whoever has the link with the key. They act as `owner`.
+pub fn behind(access_key: AccessKey, owner: Identity, api: Router) -> Router {
+    secured(api.fallback(answer).layer(from_fn_with_state(Arc::new((access_key, owner)), enter)))
 }
 
 /// Adds headers to all answers that keep other pages away.
@@ -45,24 +45,24 @@ pub fn secured(site: Router) -> Router {
     site.layer(from_fn(secure))
 }
 
-/// Lets a request through if the door does.
-async fn enter(State(site): State<Arc<(Door, Identity)>>, mut request: Request, next: Next) -> Response {
-    let (door, owner) = &*site;
+/// Admits a request that has the key.
+async fn enter(State(site): State<Arc<(AccessKey, Identity)>>, mut request: Request, next: Next) -> Response {
+    let (access_key, owner) = &*site;
     let path = request.uri().path();
     let passage = {
         let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-        door.pass(header(HOST), request.uri().query(), header(COOKIE))
+        access_key.check(header(HOST), request.uri().query(), header(COOKIE))
     };
     match passage {
-        Passage::Enter { cookie } => {
+        Access::Enter { cookie } => {
             let screen = HeaderValue::from_static(page::screen(path).unwrap_or("/"));
             (StatusCode::SEE_OTHER, [(LOCATION, screen), (SET_COOKIE, cookie)]).into_response()
         }
-        Passage::Denied(status, why) if path.starts_with("/api/") => {
+        Access::Denied(status, why) if path.starts_with("/api/") => {
             Problem::new(status, why.to_owned()).into_response()
         }
-        Passage::Denied(status, why) => (status, format!("{why}\n")).into_response(),
-        Passage::Open => {
+        Access::Denied(status, why) => (status, format!("{why}\n")).into_response(),
+        Access::Open => {
             request.extensions_mut().insert(owner.clone());
             next.run(request).await
         }

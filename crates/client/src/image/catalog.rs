@@ -494,9 +494,9 @@ mod tests {
 
     /// In-memory objects that support comparing and deleting.
     #[derive(Clone, Default)]
-    struct Shelf(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+    struct MemObjects(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
-    impl Shelf {
+    impl MemObjects {
         fn put(&self, object: String, content: &[u8]) {
             self.0.lock().unwrap().insert(object, content.to_vec());
         }
@@ -506,7 +506,7 @@ mod tests {
         }
     }
 
-    impl ObjectIo for Shelf {
+    impl ObjectIo for MemObjects {
         async fn operate_at(
             &self,
             object: &str,
@@ -585,7 +585,7 @@ mod tests {
 
     #[test]
     fn removal_keeps_a_name_that_now_belongs_to_another_image() {
-        let io = Shelf::default();
+        let io = MemObjects::default();
         let forget = |id| forget(&io, "disk", id).now_or_never().expect("a shelf answers at once");
         // The removal was so slow that another client has completed it and created a new image.
         io.put(id_object("disk"), &call::id_content("1b"));

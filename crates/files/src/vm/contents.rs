@@ -11,7 +11,7 @@ use crate::import::on_thread;
 use crate::rootfs::Role;
 use crate::spool::Spool;
 use crate::unpack::{Place, Treatment, Unpacker};
-use crate::{Import, Origin, Told};
+use crate::{Import, OnProgress, Origin};
 use anyhow::{Context, ensure};
 use cairn_client::Pool;
 use cairn_client::image::{CreateOptions, Image};
@@ -32,7 +32,12 @@ impl Contents {
         Contents { origin, disks, imports: BTreeMap::new(), vma: None, state: State::default() }
     }
 
-    pub(super) async fn load(&mut self, body: Body, meter: &Meter, told: Told<'_>) -> anyhow::Result<()> {
+    pub(super) async fn load(
+        &mut self,
+        body: Body,
+        meter: &Meter,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
         let wanted = Arc::new(());
         let (place, description) = match body {
             Body::Vma(vma) => {
@@ -42,7 +47,7 @@ impl Contents {
             Body::Container(data) => {
                 if let Some(disk) = self.disks.first() {
                     let size = disk.size.context("the container's disk has no size; give one with --disk")?;
-                    let import = Import::build(data, Role::Backup, size, meter, told).await?;
+                    let import = Import::build(data, Role::Backup, size, meter, on_progress).await?;
                     self.imports.insert(disk.key.clone(), import.sized(None));
                 }
                 return Ok(());
@@ -52,24 +57,30 @@ impl Contents {
             Body::Ova(data, path, text) => {
                 let (mut reader, mut spool) = (data.into_reader(meter)?, Spool::new(&wanted));
                 let members =
-                    on_thread(move || Members::of_tar(&mut reader, &mut spool), meter, told).await?;
+                    on_thread(move || Members::of_tar(&mut reader, &mut spool), meter, on_progress).await?;
                 (Place::Archive(members.into(), path.into()), Some(text))
             }
         };
         if let Some(text) = description {
             let needed: Vec<String> = self.disks.iter().map(|disk| file_name(disk).into()).collect();
             let (place, own, wanted) = (place.clone(), meter.clone(), Arc::downgrade(&wanted));
-            on_thread(move || manifest::check(&text, &place, &needed, &own, &wanted), meter, told).await?;
+            on_thread(move || manifest::check(&text, &place, &needed, &own, &wanted), meter, on_progress)
+                .await?;
         }
         for disk in self.disks.clone() {
-            self.load_file(&disk, &place, told)
+            self.load_file(&disk, &place, on_progress)
                 .await
                 .with_context(|| format!("cannot take {} from {:?}", disk.key, file_name(&disk)))?;
         }
         Ok(())
     }
 
-    async fn load_file(&mut self, disk: &Disk, place: &Place, told: Told<'_>) -> anyhow::Result<()> {
+    async fn load_file(
+        &mut self,
+        disk: &Disk,
+        place: &Place,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
         let (name, raw) = (file_name(disk), matches!(disk.source, DiskSource::File { is_raw: true, .. }));
         let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
         let unpacker = Unpacker {
@@ -81,7 +92,8 @@ impl Contents {
             must_save: false,
         };
         let import =
-            Import::find(unpacker, Data::whole(place.open_disk(name)?)?, place.beside(name), told).await?;
+            Import::find(unpacker, Data::whole(place.open_disk(name)?)?, place.beside(name), on_progress)
+                .await?;
         let len = import.options().size;
         ensure!(len > 0, "it is empty; copy it again");
         if disk.kind.is_state() {
@@ -112,14 +124,22 @@ impl Contents {
 
     /// Fills new images, which the caller has begun and will finish or remove. Each comes with the key of its
     /// disk; other disks are skipped. Progress counts all disks together.
-    pub async fn copy_to(self, images: &[(&str, &Image<Pool>)], told: Told<'_>) -> anyhow::Result<State> {
+    pub async fn copy_to(
+        self,
+        images: &[(&str, &Image<Pool>)],
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<State> {
         let origin = self.origin.clone();
-        self.copy(&images.iter().copied().collect(), told)
+        self.copy(&images.iter().copied().collect(), on_progress)
             .await
             .with_context(|| format!("cannot import {origin}"))
     }
 
-    async fn copy(mut self, images: &BTreeMap<&str, &Image<Pool>>, told: Told<'_>) -> anyhow::Result<State> {
+    async fn copy(
+        mut self,
+        images: &BTreeMap<&str, &Image<Pool>>,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<State> {
         let (mut before, mut all) = (0, 0);
         for (key, image) in images {
             let size = self.options(key).with_context(|| format!("it has no data for {key}"))?.size;
@@ -136,7 +156,7 @@ impl Contents {
                 let image = images[key];
                 async move { image.write_bulk(offset, data).await.with_context(|| unwritable(image)) }
             };
-            self.state = vma_copy::copy(vma, &self.disks, write, told).await?;
+            self.state = vma_copy::copy(vma, &self.disks, write, on_progress).await?;
             for image in images.values() {
                 image.flush().await.with_context(|| unwritable(image))?;
             }
@@ -145,7 +165,7 @@ impl Contents {
             let Some(image) = images.get(key.as_str()) else { continue };
             let size = import.options().size;
             import
-                .copy_to(image, &|step, done, _| told(step, before + done, all))
+                .copy_to(image, &|step, done, _| on_progress(step, before + done, all))
                 .await
                 .with_context(|| format!("cannot copy {key}"))?;
             before += size;

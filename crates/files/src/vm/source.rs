@@ -9,7 +9,7 @@ use crate::data::{Data, Meter};
 use crate::format::{Format, VM_IMPORT, ends_with};
 use crate::import::{on_thread, open};
 use crate::unpack::Place;
-use crate::{Origin, Told, decompress};
+use crate::{OnProgress, Origin, decompress};
 use anyhow::{Context, bail, ensure};
 use std::cell::Cell;
 use std::io::{Cursor, Read, Seek};
@@ -40,7 +40,7 @@ pub enum Body {
 impl Source {
     /// Reads the definition. Of an archive, it reads only headers or the first 2 MiB.
     pub async fn open(origin: &Origin) -> anyhow::Result<Source> {
-        let (meter, silent): (_, Told<'_>) = (Meter::new(("reading", 0, 0)), &|_, _, _| {});
+        let (meter, silent): (_, OnProgress<'_>) = (Meter::new(("reading", 0, 0)), &|_, _, _| {});
         let (data, place, own) =
             (open(origin, true, &meter, silent).await?, Place::of(origin), meter.clone());
         let found = on_thread(move || read(data, place, &own), &meter, silent).await;
@@ -50,11 +50,11 @@ impl Source {
 
     /// Checks the disks that are carried, and learns their sizes. An OVA or a container is unpacked to
     /// temporary files. A VMA archive is checked only while it is copied.
-    pub async fn prepare(self, told: Told<'_>) -> anyhow::Result<Contents> {
+    pub async fn prepare(self, on_progress: OnProgress<'_>) -> anyhow::Result<Contents> {
         let Source { definition: Definition { mut disks, .. }, origin, body, meter } = self;
         disks.retain(|disk| disk.is_carried());
         let mut contents = Contents::new(origin.clone(), disks);
-        contents.load(body, &meter, told).await.with_context(|| format!("cannot import {origin}"))?;
+        contents.load(body, &meter, on_progress).await.with_context(|| format!("cannot import {origin}"))?;
         Ok(contents)
     }
 }

@@ -3,7 +3,7 @@
 use super::state::checked_len;
 use super::vma::{Run, Vma};
 use super::{Disk, DiskSource, State};
-use crate::Told;
+use crate::OnProgress;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -22,7 +22,7 @@ pub async fn copy<'a, F: Future<Output = anyhow::Result<()>>>(
     vma: Vma,
     disks: &'a [Disk],
     write: impl Fn(&'a str, u64, Bytes) -> F,
-    told: Told<'_>,
+    on_progress: OnProgress<'_>,
 ) -> anyhow::Result<State> {
     let (mut keys, mut volumes) = (BTreeMap::new(), BTreeMap::new());
     for (id, device) in &vma.devices {
@@ -57,7 +57,7 @@ pub async fn copy<'a, F: Future<Output = anyhow::Result<()>>>(
                 match extent.context("unpacking has failed").flatten() {
                     Ok(Some((runs, done))) => {
                         waiting.extend(runs);
-                        told("importing", done, size);
+                        on_progress("importing", done, size);
                     }
                     Ok(None) => has_ended = true,
                     Err(error) => outcome = Err(error),

@@ -81,7 +81,7 @@ struct Node {
     up_since: Steady,
     /// Time since which it is being shut down.
     shuts_down_since: Option<Steady>,
-    heard: Option<Heard>,
+    heard: Option<LastRenewal>,
     /// Where its VMs go, while they have to leave it.
     plan: Option<BTreeMap<VmName, HostName>>,
     reach: Reach,
@@ -89,7 +89,7 @@ struct Node {
 
 /// The newest renewal of a machine.
 #[derive(Clone, Debug)]
-struct Heard {
+struct LastRenewal {
     at: Steady,
     boot: BootId,
     sent: Steady,
@@ -189,7 +189,7 @@ impl Manager {
     }
 
     /// The newest renewal of a machine, unless some in a row are missing or its features are still unknown.
-    fn recent<'a>(&self, node: &'a Node, now: Steady) -> Option<&'a Heard> {
+    fn recent<'a>(&self, node: &'a Node, now: Steady) -> Option<&'a LastRenewal> {
         let silence_max = Duration::from_millis(self.state.lease_ms) / 2;
         let heard = node.heard.as_ref().filter(|heard| now.since(heard.at) < silence_max)?;
         heard.capacity.host.is_some().then_some(heard)
@@ -308,7 +308,7 @@ impl Manager {
         }
         node.plan.take_if(|_| node.shuts_down_since.is_some() != shuts_down);
         node.shuts_down_since = shuts_down.then(|| node.shuts_down_since.unwrap_or(now));
-        node.heard = Some(Heard {
+        node.heard = Some(LastRenewal {
             at: now,
             boot,
             sent,

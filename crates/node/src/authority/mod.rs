@@ -23,7 +23,7 @@
 //! | renewal in a cluster of `cairn up` | `alone` |
 //! | who may have which certificate; invitations | `rules` |
 //! | the entries of entities that the monitors keep | `entities` |
-//! | the listening side, and its answers | `server`, `office` |
+//! | the listening side, and its answers | `server`, `issuer` |
 //! | clock and network, real or simulated; the entry points with the real ones | `env`, `commands` |
 
 mod alone;
@@ -34,9 +34,9 @@ mod cluster_keys;
 mod commands;
 mod entities;
 mod env;
+mod issuer;
 mod keeper;
 mod key;
-mod office;
 mod own;
 mod recover;
 mod rules;

@@ -1,7 +1,7 @@
 //! The listening side.
 
 use super::entities::Entities;
-use super::office::Office;
+use super::issuer::Issuer;
 use super::{ANSWER_TIMEOUT, IS_MEMBER, JOINS, REQUEST_TIMEOUT, Reply, Request, System, key, receive, send};
 use crate::NodeError;
 use cairn_conf::{Layout, NodeConf};
@@ -30,7 +30,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Authority<E> {
     listeners: Vec<TcpListener>,
-    office: Arc<Office<System, E>>,
+    issuer: Arc<Issuer<System, E>>,
 }
 
 impl<E: Entities> Authority<E> {
@@ -57,26 +57,26 @@ impl<E: Entities> Authority<E> {
             }
             listeners => listeners?,
         };
-        let office = Office { env: System, entities, layout: layout.clone(), node, wake };
-        Ok(Some(Authority { listeners, office: Arc::new(office) }))
+        let issuer = Issuer { env: System, entities, layout: layout.clone(), node, wake };
+        Ok(Some(Authority { listeners, issuer: Arc::new(issuer) }))
     }
 
     /// Where others reach it.
     pub(crate) fn address(&self) -> SocketAddrs {
-        self.office.node.authority
+        self.issuer.node.authority
     }
 
     /// Serves for as long as the future is polled.
     pub(crate) async fn serve(self) {
-        let Authority { listeners, office } = self;
+        let Authority { listeners, issuer } = self;
         let places = Arc::new(Semaphore::new(CONVERSATIONS_MAX));
         loop {
             let Ok(place) = places.clone().acquire_owned().await else { return };
             match accept(&listeners).await {
                 Ok((stream, peer)) => {
-                    let office = office.clone();
+                    let issuer = issuer.clone();
                     tokio::spawn(async move {
-                        match talk(&office, stream).await {
+                        match talk(&issuer, stream).await {
                             Ok(Some(done)) => tracing::info!(%peer, "{done}"),
                             Ok(None) => {}
                             Err(error) => tracing::info!(%peer, %error, "no certificate"),
@@ -114,14 +114,14 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 /// Returns a sentence for the log, if anything was signed.
 async fn talk<E: Entities>(
-    office: &Office<System, E>,
+    issuer: &Issuer<System, E>,
     mut stream: TcpStream,
 ) -> Result<Option<String>, Failure> {
     let asked = async {
         stream.set_nodelay(true)?;
         let kind = stream.read_u8().await?;
         // An operator may have replaced it.
-        let ca = key::load(&office.layout)?;
+        let ca = key::load(&issuer.layout)?;
         let own = ca.issue(&pki::authority_name(), Validity::from_now(SystemTime::now()))?;
         let identity = Identity::try_from(&own)?;
         send(&mut stream, ca.certificate_pem().as_bytes()).await?;
@@ -137,7 +137,7 @@ async fn talk<E: Entities>(
         Ok((ca, stream, member, request))
     };
     let (ca, mut stream, member, request) = timeout(REQUEST_TIMEOUT, asked).await??;
-    let reply = timeout(ANSWER_TIMEOUT, office.reply(&ca, &request, member.as_ref())).await?;
+    let reply = timeout(ANSWER_TIMEOUT, issuer.reply(&ca, &request, member.as_ref())).await?;
     timeout(CLOSE_TIMEOUT, send(&mut stream, &serde_json::to_vec(&reply)?)).await??;
     // Waits until the client has read the reply and closes.
     let _ = timeout(CLOSE_TIMEOUT, stream.read_u8()).await;

@@ -45,7 +45,7 @@ pub struct Upgrade {
 }
 
 /// `Err` is the step that comes first.
-type Then = Result<(), Step>;
+type Readiness = Result<(), Step>;
 
 impl Upgrade {
     /// Upgrades to this version. With `keeps_vms`, no VM moves. With `may_pause`, an OSD is also restarted if a pool
@@ -66,7 +66,7 @@ impl Upgrade {
     }
 
     /// Waits, unless the job has waited for just this for that long.
-    fn wait(&mut self, seen: &Seen, what: String, limit_ms: u64) -> Then {
+    fn wait(&mut self, seen: &Seen, what: String, limit_ms: u64) -> Readiness {
         let since = self
             .waits
             .take()
@@ -76,7 +76,7 @@ impl Upgrade {
         if seen.status.time.since_ms(since) < limit_ms { Err(Step::Wait(what)) } else { Ok(()) }
     }
 
-    fn check_installed(&mut self, seen: &Seen) -> Then {
+    fn check_installed(&mut self, seen: &Seen) -> Readiness {
         if let Some(why) = seen.osd_map.levels.retired() {
             return Err(Step::Blocked(why));
         }
@@ -110,7 +110,7 @@ impl Upgrade {
     }
 
     /// Refuses before the first restart what would stop the job at an OSD, when VMs have already moved.
-    fn check_pools(&self, seen: &Seen) -> Then {
+    fn check_pools(&self, seen: &Seen) -> Readiness {
         let has_old_osd = self.old().any(|process| process.name.kind() == EntityKind::Osd);
         match seen.osd_map.pools.values().find(|pool| pool.size <= pool.min_size) {
             Some(pool) if has_old_osd && !self.may_pause => Err(Step::Blocked(format!(
@@ -123,7 +123,7 @@ impl Upgrade {
     }
 
     /// Waits until the cluster has recovered from the last restart. `kinds` are those whose builds must be known.
-    fn recover(&mut self, seen: &Seen, kinds: &[EntityKind]) -> Then {
+    fn recover(&mut self, seen: &Seen, kinds: &[EntityKind]) -> Readiness {
         let mons = seen.mon_map.mons.keys().filter(|name| !seen.status.mon.quorum.contains(name));
         let silent = self.versions.silent.iter().filter(|name| kinds.contains(&name.kind()));
         let is_back = |(osd, before): &(OsdId, Epoch)| {
@@ -147,7 +147,7 @@ impl Upgrade {
     }
 
     /// Restarts the next mgr or monitor. The active one and the leader come last, so that each role moves only once.
-    fn restart_control(&mut self, seen: &Seen) -> Then {
+    fn restart_control(&mut self, seen: &Seen) -> Readiness {
         let order = |process: &&Process| {
             let is_mon = process.name.kind() == EntityKind::Mon;
             let head = if is_mon { &seen.status.mon.leader } else { &seen.status.mgr.active };
@@ -169,7 +169,7 @@ impl Upgrade {
         has_old && can_move && !self.keeps_vms && !self.emptied.contains(node) && seen.nodes.nodes.len() > 1
     }
 
-    fn upgrade_machine(&mut self, seen: &Seen, node: &HostName, info: &NodeInfo) -> Then {
+    fn upgrade_machine(&mut self, seen: &Seen, node: &HostName, info: &NodeInfo) -> Readiness {
         let is_marked = info.labels.contains_key(MARK);
         let maintenance = |on| Request::Node(NodeCommand::Maintenance { name: node.clone(), on });
         if info.maintenance_since.is_none() && self.is_to_be_emptied(seen, node) {
@@ -196,7 +196,7 @@ impl Upgrade {
         }
     }
 
-    fn restart_osd(&mut self, seen: &Seen, node: &HostName, osd: OsdId) -> Then {
+    fn restart_osd(&mut self, seen: &Seen, node: &HostName, osd: OsdId) -> Readiness {
         if self.restarted.contains(&osd) {
             self.wait(seen, format!("waiting until {osd} tells its new build"), RESTART_MS)?;
             return Err(Step::Blocked(format!(
@@ -217,7 +217,7 @@ impl Upgrade {
         Err(Step::Work(node.clone(), Work::RestartDaemon(osd.into())))
     }
 
-    fn go_on(&mut self, seen: &Seen) -> Then {
+    fn go_on(&mut self, seen: &Seen) -> Readiness {
         self.check_installed(seen)?;
         self.check_pools(seen)?;
         self.recover(seen, &[EntityKind::Mon, EntityKind::Mgr])?;

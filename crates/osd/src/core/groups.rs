@@ -26,7 +26,7 @@ const SHORT_LOG_ENTRIES: usize = 256;
 
 /// Requests of groups to the monitors, sent together.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct PendingRequests {
     up_thru: Option<Epoch>,
     pg_temp: BTreeMap<PgId, Vec<OsdId>>,
 }
@@ -118,10 +118,10 @@ impl Osd {
             PgEffect::Execute(op) => self.execute(op.id),
             PgEffect::Reply { op, reply } => self.group_replied(op, reply),
             PgEffect::Monitor(MonitorRequest::UpThru(epoch)) => {
-                self.wishes.up_thru = self.wishes.up_thru.max(Some(epoch));
+                self.pending_requests.up_thru = self.pending_requests.up_thru.max(Some(epoch));
             }
             PgEffect::Monitor(MonitorRequest::PgTemp(acting)) => {
-                self.wishes.pg_temp.insert(pgid, acting);
+                self.pending_requests.pg_temp.insert(pgid, acting);
             }
             PgEffect::ReadObject { token, object, from, step_bytes, lost, is_delta, patch } => {
                 let query = match is_delta {
@@ -174,11 +174,11 @@ impl Osd {
     }
 
     /// Sends the groups' requests to the monitors in as few messages as possible.
-    pub(super) fn tell_wishes(&mut self) {
-        if self.wishes.up_thru.is_none() && self.wishes.pg_temp.is_empty() {
+    pub(super) fn send_pending_requests(&mut self) {
+        if self.pending_requests.up_thru.is_none() && self.pending_requests.pg_temp.is_empty() {
             return;
         }
-        let Wishes { up_thru, pg_temp: sets } = std::mem::take(&mut self.wishes);
+        let PendingRequests { up_thru, pg_temp: sets } = std::mem::take(&mut self.pending_requests);
         let Some(up_from) = self.up_from() else { return };
         let osd = self.whoami();
         if let Some(want) = up_thru {

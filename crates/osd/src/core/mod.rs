@@ -93,7 +93,7 @@ use ceph::CephClients;
 use client::{Clients, Op};
 use execute::Asked;
 use group::Group;
-use groups::Wishes;
+use groups::PendingRequests;
 use maps::{Maps, MapsError};
 use measure::Measures;
 use network::paths::{Paths, Suspicion};
@@ -175,7 +175,7 @@ pub struct Osd {
     group_wakeups: BTreeSet<(Steady, PgId)>,
     reserver: Reserver,
     pace: Pace,
-    wishes: Wishes,
+    pending_requests: PendingRequests,
 
     peers: Peers,
     public_pings: PublicPings,
@@ -231,7 +231,7 @@ impl Core for Osd {
         self.settle();
         self.serve_ceph();
         self.take_turns();
-        self.tell_wishes();
+        self.send_pending_requests();
         if let Some(map) = self.maps.current() {
             self.peers.tell_durable(self.now.steady, map, &mut self.out);
         }
@@ -302,7 +302,7 @@ impl Osd {
             group_wakeups: BTreeSet::new(),
             reserver: Reserver::default(),
             pace: Pace::default(),
-            wishes: Wishes::default(),
+            pending_requests: PendingRequests::default(),
             peers: Peers::new(superblock.whoami, cluster, config),
             public_pings: PublicPings::new(config),
             reach: Reach::default(),

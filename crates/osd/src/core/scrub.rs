@@ -5,7 +5,7 @@
 //! objects is such that all groups are done within [`Config::scrub_within_ms`](super::Config). Otherwise the
 //! OSD pauses for as long as the object took.
 //!
-//! A group's shards are scrubbed first, as a pass of its agenda. Only the end of its replicas counts as a scrub.
+//! A group's shards are scrubbed first, as a pass of its work queue. Only the end of its replicas counts as a scrub.
 
 use super::client::no_output;
 use super::{ConnId, Effect, Osd};

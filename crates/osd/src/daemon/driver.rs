@@ -3,9 +3,9 @@
 
 use super::ceph::CephOutlets;
 use super::disk::{Disk, StoreTask};
-use super::door::{PeerHandler, Who, accept};
 use super::fairness::Fairness;
 use super::link::Outlet;
+use super::listener::{PeerHandler, Who, accept};
 use super::probe::Probes;
 use super::reporter::{Mgr, report};
 use super::wants_maps;

@@ -3,8 +3,8 @@
 //! A client subscribes as with a monitor, and gets one batch for each subscription. An empty batch is the
 //! end.
 
-use super::door::{PeerHandler, Who};
 use super::driver::Shared;
+use super::listener::{PeerHandler, Who};
 use crate::persist::read_maps;
 use cairn_mon_api::message::{MonPublication, MonSubscribe, to_frame};
 use cairn_mon_api::{MapBatch, Publication};

@@ -5,7 +5,7 @@
 //! | creation, start and stop | here |
 //! | events for the core, and its effects | `driver` |
 //! | store requests and their results | `disk` |
-//! | connections with clients and OSDs | `door`, `link` |
+//! | connections with clients and OSDs | `listener`, `link` |
 //! | connections with Ceph clients | `ceph` |
 //! | reports to the mgr | `reporter` |
 //! | the key slots of an encrypted store | `keys` |
@@ -18,12 +18,12 @@
 mod ceph;
 mod create;
 mod disk;
-mod door;
 mod driver;
 mod entropy;
 mod fairness;
 mod keys;
 mod link;
+mod listener;
 mod maps;
 mod memory;
 mod probe;

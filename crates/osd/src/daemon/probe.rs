@@ -1,8 +1,8 @@
 //! Measurements of the OSD's machine for clients that request them (`docs/benchmarks.md`). The core is not
 //! involved.
 
-use super::door::{PeerHandler, Who};
 use super::driver::Shared;
+use super::listener::{PeerHandler, Who};
 use cairn_mon_api::{Query, Reading};
 use cairn_net::{Connection, Expect, answer_echo};
 use cairn_store::{RawSpeed, Store};

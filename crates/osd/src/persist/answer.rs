@@ -86,11 +86,11 @@ pub enum Step {
 /// Query that waits for data of objects.
 #[derive(Debug)]
 pub struct Reading {
-    then: Then,
+    then: Continuation,
 }
 
 #[derive(Debug)]
-enum Then {
+enum Continuation {
     /// Answers so far; `None` stands for the next read.
     Reads(SmallVec<[Option<ReadResult>; 2]>),
     Object(PgId, Packing),
@@ -149,7 +149,7 @@ impl Answering {
         };
         let reads = needed.iter().map(read).collect::<Option<Vec<_>>>()?;
         let answers = needed.iter().map(|_| None).collect();
-        Some((reads, Reading { then: Then::Reads(answers) }))
+        Some((reads, Reading { then: Continuation::Reads(answers) }))
     }
 
     /// Runs the next step.
@@ -163,9 +163,10 @@ impl Answering {
             State::Object(packing) => object_step(engine, pgid, packing),
             State::Bases { object, bases, reads_data } => {
                 Ok(match has_bases(engine, pgid, &object, &bases)? {
-                    true if reads_data => {
-                        Step::Read(reads_of(pgid, &object, &bases), Reading { then: Then::Bases(object) })
-                    }
+                    true if reads_data => Step::Read(
+                        reads_of(pgid, &object, &bases),
+                        Reading { then: Continuation::Bases(object) },
+                    ),
                     are_usable => Step::Done(QueryAnswer::Bases { are_usable }),
                 })
             }
@@ -265,7 +266,7 @@ fn answer_reads<D: Device>(
     if reads.is_empty() {
         return Ok(Step::Done(QueryAnswer::Reads(answers.into_iter().flatten().collect())));
     }
-    Ok(Step::Read(reads, Reading { then: Then::Reads(answers) }))
+    Ok(Step::Read(reads, Reading { then: Continuation::Reads(answers) }))
 }
 
 /// State of an object; `None` if it cannot be read or used.
@@ -431,7 +432,7 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
         if let Some(reads) = reads {
             chosen.search = Some(search);
             let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
-            return Ok(Step::Read(reads, Reading { then: Then::Object(pgid, packing) }));
+            return Ok(Step::Read(reads, Reading { then: Continuation::Object(pgid, packing) }));
         }
         chosen.leave_to_bases(*search, PieceLimit::new(&chosen.stat, &from, step_bytes));
     }
@@ -471,7 +472,7 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
     };
     let reads: Vec<ReadRequest> = chosen.extents.iter().map(read).collect();
     let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
-    let reading = Reading { then: Then::Object(pgid, packing) };
+    let reading = Reading { then: Continuation::Object(pgid, packing) };
     if reads.is_empty() {
         return reading.finish(Vec::new());
     }
@@ -560,11 +561,11 @@ pub fn read_result(read: Result<ReadData, ReadError>) -> Result<ReadResult, Stor
 
 impl Reading {
     pub(super) fn blocks(read: Box<BlockRead>) -> Reading {
-        Reading { then: Then::Blocks(read) }
+        Reading { then: Continuation::Blocks(read) }
     }
 
     pub(super) fn scrub(scrubbing: Scrubbing) -> Reading {
-        Reading { then: Then::Scrub(scrubbing) }
+        Reading { then: Continuation::Scrub(scrubbing) }
     }
 
     /// Continues with the results of the reads, in their order.
@@ -573,7 +574,7 @@ impl Reading {
     /// Fails if the store has stopped.
     pub fn finish(self, reads: Vec<Result<ReadData, ReadError>>) -> Result<Step, StoreError> {
         match self.then {
-            Then::Reads(answers) => {
+            Continuation::Reads(answers) => {
                 let mut reads = reads.into_iter();
                 let mut results = SmallVec::new();
                 for answer in answers {
@@ -588,16 +589,16 @@ impl Reading {
                 }
                 Ok(Step::Done(QueryAnswer::Reads(results)))
             }
-            Then::Bases(object) => {
+            Continuation::Bases(object) => {
                 let mut are_usable = true;
                 for read in reads {
                     are_usable &= unless_damaged(&object, read)?.is_some();
                 }
                 Ok(Step::Done(QueryAnswer::Bases { are_usable }))
             }
-            Then::Scrub(scrubbing) => scrubbing.read(reads),
-            Then::Blocks(read) => read.finish(reads),
-            Then::Object(pgid, packing) => packing.read(pgid, reads),
+            Continuation::Scrub(scrubbing) => scrubbing.read(reads),
+            Continuation::Blocks(read) => read.finish(reads),
+            Continuation::Object(pgid, packing) => packing.read(pgid, reads),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::missing::{MissingItem, MissingSet};
 use crate::state::State;
 use crate::steps::{first_step, missing_bytes};
 use crate::version::{Position, Version};
-use crate::{Draft, Pg, Then};
+use crate::{Draft, OnDurable, Pg};
 use cairn_types::{Epoch, ObjectKey, OsdId};
 
 impl Pg {
@@ -29,7 +29,7 @@ impl Pg {
         if !self.peering.unbroken.contains(&self.whoami) {
             self.abandon_undone(&mut draft);
         }
-        draft.then.push(Then::Activated);
+        draft.then.push(OnDurable::Activated);
         self.persist(draft);
     }
 
@@ -115,7 +115,7 @@ impl Pg {
         }
         let (missing, more) = self.missing_after(None);
         let (last_update, step_bytes) = (self.log.head(), self.step_bytes());
-        draft.then.push(Then::Send(from, Body::Activated { last_update, missing, more, step_bytes }));
+        draft.then.push(OnDurable::Send(from, Body::Activated { last_update, missing, more, step_bytes }));
         self.persist(draft);
     }
 

@@ -1,6 +1,6 @@
 //! Keeps the report of a guest up to date, and answers the requests of [`super::remote`].
 
-use super::agent::{Agent, Said};
+use super::agent::{Agent, AgentReply};
 use super::meter;
 use super::remote::{LINE_LEN_MAX, REQUEST_TIMEOUT, Request, SOCKET};
 use crate::lines::Lines;
@@ -24,7 +24,7 @@ const QMP_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Known {
     nets: Vec<Net>,
-    said: Option<Said>,
+    said: Option<AgentReply>,
     available_bytes: Option<u64>,
     resident_bytes: u64,
     /// The last reading, and the traffic that the agent had counted then.

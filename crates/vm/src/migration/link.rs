@@ -36,7 +36,7 @@ const MEMORY: u8 = b'M';
 
 /// What a link reports.
 #[derive(Debug)]
-pub enum News {
+pub enum LinkEvent {
     /// The other process said something.
     Message(Message),
     /// The link is gone, for this reason.
@@ -56,7 +56,7 @@ impl Link {
         peer: EntityName,
         addrs: Vec<SocketAddr>,
         outgoing: PathBuf,
-        news: mpsc::UnboundedSender<News>,
+        news: mpsc::UnboundedSender<LinkEvent>,
     ) -> io::Result<Self> {
         let (messages, received) = mpsc::unbounded_channel();
         let told = news.clone();
@@ -81,7 +81,7 @@ impl Link {
         listener: std::net::TcpListener,
         is_machine: impl Fn(&PeerId) -> bool + Send + Sync + 'static,
         incoming: PathBuf,
-        news: mpsc::UnboundedSender<News>,
+        news: mpsc::UnboundedSender<LinkEvent>,
     ) -> io::Result<Self> {
         let (messages, received) = mpsc::unbounded_channel();
         let told = news.clone();
@@ -107,13 +107,13 @@ impl Link {
 
 /// Runs a link on a thread of its own.
 fn run(
-    news: mpsc::UnboundedSender<News>,
+    news: mpsc::UnboundedSender<LinkEvent>,
     link: impl Future<Output = io::Result<()>> + Send + 'static,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let work = move || {
         if let Err(error) = runtime.block_on(link) {
-            let _ = news.send(News::Lost(error));
+            let _ = news.send(LinkEvent::Lost(error));
         }
     };
     std::thread::Builder::new().name("migration".to_owned()).spawn(work).map(drop)
@@ -190,7 +190,7 @@ async fn next<F: Fn(&PeerId) -> bool + Send + Sync + 'static>(
 async fn converse(
     stream: impl AsyncRead + AsyncWrite,
     mut messages: mpsc::UnboundedReceiver<Message>,
-    news: &mpsc::UnboundedSender<News>,
+    news: &mpsc::UnboundedSender<LinkEvent>,
 ) -> io::Result<()> {
     let (read, mut write) = split(stream);
     let mut lines = Lines::new(read, MESSAGE_LEN_MAX);
@@ -206,7 +206,7 @@ async fn converse(
             }
             message = lines.next() => {
                 let message = message?.ok_or(io::ErrorKind::UnexpectedEof)?;
-                let _ = news.send(News::Message(message));
+                let _ = news.send(LinkEvent::Message(message));
             }
         }
     }
@@ -256,16 +256,16 @@ mod tests {
             let link =
                 Link::connect(identity(&ca, who), expected, vec![addr], dir.path().join(who), told).unwrap();
             link.tell(Message::Stopped);
-            assert!(matches!(news.recv().await, Some(News::Lost(_))), "{who}");
+            assert!(matches!(news.recv().await, Some(LinkEvent::Lost(_))), "{who}");
         }
         assert!(there.try_recv().is_err());
 
         let (told, mut here) = mpsc::unbounded_channel();
         let near = Link::connect(identity(&ca, "client.n1"), n2, vec![addr], outgoing.clone(), told).unwrap();
         near.tell(Message::Stopped);
-        assert!(matches!(there.recv().await, Some(News::Message(Message::Stopped))));
+        assert!(matches!(there.recv().await, Some(LinkEvent::Message(Message::Stopped))));
         far.tell(Message::Ready);
-        assert!(matches!(here.recv().await, Some(News::Message(Message::Ready))));
+        assert!(matches!(here.recv().await, Some(LinkEvent::Message(Message::Ready))));
 
         let mut sender = UnixStream::connect(&outgoing).await.unwrap();
         sender.write_all(b"memory").await.unwrap();
@@ -276,6 +276,6 @@ mod tests {
         // QEMU at the one end learns that the other process is gone.
         drop(far);
         assert_eq!(sender.read(&mut memory).await.unwrap_or(0), 0);
-        assert!(matches!(here.recv().await, Some(News::Lost(_))));
+        assert!(matches!(here.recv().await, Some(LinkEvent::Lost(_))));
     }
 }

@@ -13,7 +13,7 @@ mod receive;
 mod send;
 
 pub(crate) use converge::{PATIENCE, converge};
-pub use link::{Link, News};
+pub use link::{Link, LinkEvent};
 pub use receive::{Receiver, receive};
 pub(crate) use send::prepare_with;
 pub use send::{Sent, begin, cancel, finish, prepare, progress, resume, settle, wait};

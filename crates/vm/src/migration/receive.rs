@@ -1,6 +1,6 @@
 //! The end at which a guest arrives.
 
-use super::{INCOMING, Link, MoveError, News};
+use super::{INCOMING, Link, LinkEvent, MoveError};
 use crate::run_dir::{RunDir, Start};
 use cairn_client::{Client, ClientOptions};
 use cairn_conf::free_ports;
@@ -22,7 +22,7 @@ pub struct Receiver {
     /// Connections with the process that sends it.
     pub link: Link,
     /// What they report.
-    pub news: mpsc::UnboundedReceiver<News>,
+    pub news: mpsc::UnboundedReceiver<LinkEvent>,
 }
 
 /// Listens on all addresses of this machine: the published ones may only lead to it.

@@ -2,7 +2,7 @@
 
 use super::converge::DOWNTIME_MIN_MS;
 use super::link::uri;
-use super::{INCOMING, Link, Message, MoveError, News, OUTGOING, addresses};
+use super::{INCOMING, Link, LinkEvent, Message, MoveError, OUTGOING, addresses};
 use crate::disks::Sizes;
 use crate::qemu::command::Accelerator;
 use crate::qemu::qmp::{Qmp, QmpError, is_paused};
@@ -29,7 +29,7 @@ pub struct Sent {
     /// Connections with the process that takes it.
     pub link: Link,
     /// What they report.
-    pub news: mpsc::UnboundedReceiver<News>,
+    pub news: mpsc::UnboundedReceiver<LinkEvent>,
     /// Its owner had stopped its processors.
     pub is_paused: bool,
 }
@@ -71,9 +71,9 @@ pub(crate) async fn prepare_with(
         processor: crate::host::processor::physical(),
     });
     match timeout(READY_TIMEOUT, news.recv()).await {
-        Ok(Some(News::Message(Message::Ready))) => {}
-        Ok(Some(News::Message(Message::Failed(why)))) => return Err(MoveError::Refused(why)),
-        Ok(Some(News::Lost(error))) => return Err(error.into()),
+        Ok(Some(LinkEvent::Message(Message::Ready))) => {}
+        Ok(Some(LinkEvent::Message(Message::Failed(why)))) => return Err(MoveError::Refused(why)),
+        Ok(Some(LinkEvent::Lost(error))) => return Err(error.into()),
         _ => return Err(MoveError::Refused("it does not answer".to_owned())),
     }
     Ok(Sent { link, news, is_paused })

@@ -2,7 +2,7 @@
 
 use super::{Driver, Input, cannot_start, connect_client};
 use crate::error::StartError;
-use crate::migration::{self, Link, Message, MoveError, News, PATIENCE, Receiver};
+use crate::migration::{self, Link, LinkEvent, Message, MoveError, PATIENCE, Receiver};
 use crate::qemu::command::Accelerator;
 use crate::qemu::network::attract;
 use crate::qemu::qmp::Qmp;
@@ -50,7 +50,7 @@ impl Drop for Departure {
     }
 }
 
-fn forward(mut news: mpsc::UnboundedReceiver<News>, inputs: mpsc::UnboundedSender<Input>) {
+fn forward(mut news: mpsc::UnboundedReceiver<LinkEvent>, inputs: mpsc::UnboundedSender<Input>) {
     tokio::spawn(async move {
         while let Some(news) = news.recv().await {
             let _ = inputs.send(Input::Link(news));
@@ -84,9 +84,9 @@ impl Driver {
     }
 
     /// Handles what the process on the other machine says.
-    pub(super) fn follow_link(&mut self, news: News) -> Option<Event> {
+    pub(super) fn follow_link(&mut self, news: LinkEvent) -> Option<Event> {
         match news {
-            News::Message(Message::Guest { hardware, accelerator, is_paused, sizes, processor }) => {
+            LinkEvent::Message(Message::Guest { hardware, accelerator, is_paused, sizes, processor }) => {
                 let has_host_cpu = hardware.cpu == cairn_mon_api::hardware::CpuModel::Host;
                 self.set_hardware(*hardware);
                 self.is_paused = is_paused;
@@ -103,25 +103,27 @@ impl Driver {
                 }
                 self.open_disks(Some(sizes));
             }
-            News::Message(Message::Stopped) => {
+            LinkEvent::Message(Message::Stopped) => {
                 let ports = self.ports.clone();
                 tokio::spawn(async move { attract(&ports).await });
             }
-            News::Message(Message::Panicked) => self.observed.has_panicked = true,
-            News::Message(Message::Ready) => {}
-            News::Message(Message::Failed(why)) => {
+            LinkEvent::Message(Message::Panicked) => self.observed.has_panicked = true,
+            LinkEvent::Message(Message::Ready) => {}
+            LinkEvent::Message(Message::Failed(why)) => {
                 tracing::warn!("the other machine: {why}");
                 self.note_error(&MoveError::Refused(why).to_string());
             }
             // It is over when the guest has moved.
-            News::Lost(error) if self.arrival.is_expected && !self.arrival.is_complete => {
+            LinkEvent::Lost(error) if self.arrival.is_expected && !self.arrival.is_complete => {
                 tracing::warn!("lost the connection with the other machine: {error}");
                 self.fail(&format!("lost the connection with the other machine: {error}"));
                 if self.qemu.is_none() {
                     return Some(Event::Ended(End::Failed));
                 }
             }
-            News::Lost(error) => tracing::info!("the connection with the other machine is closed: {error}"),
+            LinkEvent::Lost(error) => {
+                tracing::info!("the connection with the other machine is closed: {error}")
+            }
         }
         None
     }

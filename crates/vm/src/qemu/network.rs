@@ -72,7 +72,7 @@ pub fn ports(start: &Start) -> Vec<Port> {
     start.hardware.net_slots().filter_map(|(slot, net)| Port::of(start.incarnation, slot, net)).collect()
 }
 
-/// Connects ports to bridges. The guest is silent until [`Gate::admit`]. QEMU has created the ports, and they
+/// Connects ports to bridges. The guest is silent until [`PortSwitch::admit`]. QEMU has created the ports, and they
 /// disappear with it.
 pub async fn connect(ports: &[Port]) -> Result<(), ProgramError> {
     if ports.is_empty() {
@@ -189,14 +189,14 @@ enum Change {
 
 /// Decides whether the ports of a VM pass frames. Changes take effect in their order.
 #[derive(Debug)]
-pub struct Gate(mpsc::UnboundedSender<Change>);
+pub struct PortSwitch(mpsc::UnboundedSender<Change>);
 
-impl Gate {
+impl PortSwitch {
     /// Takes charge of these ports. Must be called within a tokio runtime.
     pub fn new(ports: Vec<String>) -> Self {
         let (changes, received) = mpsc::unbounded_channel();
         tokio::spawn(keep(ports, received));
-        Gate(changes)
+        PortSwitch(changes)
     }
 
     fn tell(&self, change: Change) {

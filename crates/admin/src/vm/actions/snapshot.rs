@@ -112,7 +112,7 @@ impl Action for Remove {
             let user = match snapshot.record.kind {
                 Kind::Backup => Some("the next backup"),
                 Kind::Template => Some("each new clone"),
-                _ => Link::load(&vm.shelf().await?)
+                _ => Link::load(&vm.store().await?)
                     .await?
                     .needs(snap)
                     .then_some("the next transfer to its mirror"),

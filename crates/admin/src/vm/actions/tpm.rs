@@ -4,7 +4,7 @@ use super::disk::{home_pool, name_of};
 use super::images::{Images, existing};
 use crate::actions::prelude::*;
 use crate::vm::Found;
-use crate::vm::records::Shelf;
+use crate::vm::records::RecordStore;
 use cairn_ha::VmName;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{DiskKind, ImageId, TPM_STATE_LEN};
@@ -17,7 +17,9 @@ pub(super) async fn remember(admin: &Admin, hardware: &Hardware) -> anyhow::Resu
     if let Some(tpm) = &hardware.tpm
         && let Some(found) = Found::find(admin.client().await?, tpm).await?
     {
-        Shelf::of_vm(&found.pool, hardware.uuid).put(KEY, &(Timestamp(now_ms()), found.reference())).await?;
+        RecordStore::of_vm(&found.pool, hardware.uuid)
+            .put(KEY, &(Timestamp(now_ms()), found.reference()))
+            .await?;
     }
     Ok(())
 }
@@ -26,7 +28,7 @@ pub(super) async fn remember(admin: &Admin, hardware: &Hardware) -> anyhow::Resu
 async fn former(admin: &Admin, uuid: u128) -> anyhow::Result<Option<ImageId>> {
     let (client, mut newest) = (admin.client().await?, None::<(Timestamp, ImageId)>);
     for pool in Vec::from_iter(client.refresh().await?.pools.keys().copied()) {
-        newest = newest.max(Shelf::of_vm(&client.pool_with_id(pool).await?, uuid).get(KEY).await?);
+        newest = newest.max(RecordStore::of_vm(&client.pool_with_id(pool).await?, uuid).get(KEY).await?);
     }
     let Some((_, image)) = newest else { return Ok(None) };
     Ok(Found::find(client, &image).await?.map(|found| found.reference()))

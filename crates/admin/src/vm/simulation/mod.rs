@@ -22,7 +22,7 @@ use super::copies::NewImages;
 use super::failover::Promotion;
 use super::heads::Origin;
 use super::lease::Lease;
-use super::records::Shelf;
+use super::records::RecordStore;
 use super::restore::Restoring;
 use super::snapshots::Kind;
 use super::{Found, Subject, backup, remove_abandoned, vm_named};
@@ -171,7 +171,7 @@ impl Story {
                 self.allow(1, &web(), self.moment);
                 let name = snapshot_name(here.now(), Some(vm.line().await?));
                 let snapshot = vm.take(&name, Kind::Scheduled, note, true).await?;
-                Box::pin(vm.send(&snapshot, &Shelf::of_vm(there, UUID), Origin::Running)).await?;
+                Box::pin(vm.send(&snapshot, &RecordStore::of_vm(there, UUID), Origin::Running)).await?;
                 self.allowed.insert((1, web()), [self.moment].into());
             }
             Procedure::Promotion => {

@@ -79,7 +79,7 @@ pub enum Event {
     /// A task that was begun has ended, also after [`Effect::Cancel`].
     Ended(TaskId, Result<Output, String>),
     /// The monitors have answered [`Effect::End`].
-    Told(TaskId),
+    EndReported(TaskId),
     /// The report was sent.
     Reported,
     /// A duty has ended.
@@ -111,7 +111,7 @@ pub enum Effect {
     Work(TaskId, Work),
     /// Give up the work of a task. Answer with [`Event::Ended`].
     Cancel(TaskId),
-    /// Tell the monitors how a task has ended. Answer with [`Event::Told`].
+    /// Tell the monitors how a task has ended. Answer with [`Event::EndReported`].
     End(TaskId, Result<Output, String>),
 }
 
@@ -234,7 +234,7 @@ impl Core for Member {
             Event::Tasks(tasks) => self.tasks.listed(tasks, effects),
             Event::Claimed(task, claimed) => self.tasks.claimed(task, claimed, effects),
             Event::Ended(task, result) => self.tasks.ended(task, result, effects),
-            Event::Told(task) => {
+            Event::EndReported(task) => {
                 self.tasks.told(task);
                 // It may have changed a disk.
                 self.report_at = self.report_at.map(|at| at.min(now.steady));

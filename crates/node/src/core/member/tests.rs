@@ -55,7 +55,7 @@ fn a_task_begins_when_its_claim_is_accepted_and_is_done_once() {
     assert_eq!(machine.handle(accepted(1)), [Effect::Work(TaskId(1), restart(1))]);
     assert_eq!(machine.handle(Event::Tasks(vec![task(1, restart(1), running(AGENT))])), []);
     assert_eq!(machine.handle(Event::Ended(TaskId(1), NOTHING)), [Effect::End(TaskId(1), NOTHING)]);
-    assert_eq!(machine.handle(Event::Told(TaskId(1))), []);
+    assert_eq!(machine.handle(Event::EndReported(TaskId(1))), []);
     assert_eq!(machine.sleep(Duration::from_secs(60)), []);
 
     assert_eq!(machine.handle(Event::Tasks(vec![task(2, restart(1), TaskState::Waiting)])), [claim(2, None)]);
@@ -81,7 +81,7 @@ fn tasks_on_the_same_daemon_run_one_after_the_other() {
     assert_eq!(machine.handle(Event::Tasks(tasks)), [claim(1, None), claim(2, None), claim(5, None)]);
     machine.handle(accepted(1));
     machine.handle(Event::Ended(TaskId(1), NOTHING));
-    assert_eq!(machine.handle(Event::Told(TaskId(1))), [claim(3, None)]);
+    assert_eq!(machine.handle(Event::EndReported(TaskId(1))), [claim(3, None)]);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_machine_reports_after_a_task_and_every_ten_seconds() {
     assert_eq!(machine.handle(Event::Reported), []);
     assert_eq!(machine.sleep(REPORT_INTERVAL), [Effect::SendReport]);
     assert_eq!(machine.handle(Event::Reported), []);
-    assert_eq!(machine.handle(Event::Told(TaskId(1))), [Effect::SendReport]);
+    assert_eq!(machine.handle(Event::EndReported(TaskId(1))), [Effect::SendReport]);
 }
 
 fn mon_map(names: &str, change: Option<(MonStep, &str)>) -> MonMap {
@@ -213,7 +213,7 @@ fn no_task_is_done_twice() {
                     }
                     Effect::End(id, _) => {
                         tasks.get_mut(&id).unwrap().state = ended();
-                        Event::Told(id)
+                        Event::EndReported(id)
                     }
                     Effect::Begin(duty) => Event::DutyEnded { duty, is_done: true },
                     _ => continue,
@@ -233,7 +233,7 @@ fn no_task_is_done_twice() {
                 Some(Effect::Work(id, _)) => Event::Ended(id, NOTHING),
                 Some(Effect::End(id, _)) => {
                     tasks.get_mut(&id).unwrap().state = ended();
-                    Event::Told(id)
+                    Event::EndReported(id)
                 }
                 _ => works.pop_first().map_or(list, |id| Event::Ended(id, NOTHING)),
             };

@@ -1,8 +1,8 @@
 //! Writes with [`OpFlags::BULK`] are encoded while they hold their object. Replicas then get only the name of the new
 //! generation. If anything is in the way, they get the data instead.
 
-use super::agenda::Basis;
 use super::tasks::{Outcome, Owner};
+use super::work_queue::Basis;
 use super::{Coding, CodingOp};
 use crate::core::Osd;
 use crate::core::client::Op;
@@ -60,8 +60,8 @@ impl Coding {
     /// Either its generation is garbage now, or the one before.
     pub(super) fn end_bulk_write(&mut self, write: BulkWrite) {
         self.tasks.abort(write.task);
-        if let Some(agenda) = self.agendas.get_mut(&write.pgid) {
-            agenda.release(write.object);
+        if let Some(work_queue) = self.work_queues.get_mut(&write.pgid) {
+            work_queue.release(write.object);
         }
     }
 }
@@ -70,15 +70,15 @@ impl Osd {
     /// The id of a PG's code, if that would fold a write soon anyway. Near a full disk, writers must be throttled and
     /// refused like all others.
     pub(in crate::core) fn code_for_bulk_writes(&self, pgid: PgId) -> Option<u16> {
-        let (agenda, map) = (self.coding.agendas.get(&pgid)?, self.maps.current()?);
+        let (work_queue, map) = (self.coding.work_queues.get(&pgid)?, self.maps.current()?);
         let conditions = self.conditions(map, pgid);
         let is_ready = conditions.wants_folding
             && conditions.may_change
             && !conditions.is_urgent
-            && agenda.bulk_from <= self.now.steady
-            && agenda.basis.settled.is_some()
-            && self.is_agenda_current(pgid);
-        agenda.basis.code.filter(|_| is_ready).map(|code| code.id)
+            && work_queue.bulk_from <= self.now.steady
+            && work_queue.basis.settled.is_some()
+            && self.is_work_queue_current(pgid);
+        work_queue.basis.code.filter(|_| is_ready).map(|code| code.id)
     }
 
     /// Returns the change to order for an executed write; `None` if that is executed again once it has its shards.
@@ -133,9 +133,9 @@ impl Osd {
         let Some(CodingOp::Bulk(write)) = self.coding.ops.get_mut(&id) else { return };
         if let Ok(Outcome::Stored(coded)) = result {
             write.stored = Some(coded);
-        } else if let Some(agenda) = self.coding.agendas.get_mut(&write.pgid) {
+        } else if let Some(work_queue) = self.coding.work_queues.get_mut(&write.pgid) {
             // A shard that was late may arrive after its removal.
-            (agenda.bulk_from, agenda.is_unswept) = (self.now.steady.plus_ms(PAUSE_MS), true);
+            (work_queue.bulk_from, work_queue.is_unswept) = (self.now.steady.plus_ms(PAUSE_MS), true);
         }
         self.step(id);
     }

@@ -4,8 +4,8 @@
 //! before all members have confirmed one that does not, and an OSD forgets its own when it stops being a member.
 //! Deletions since then are in the log.
 
-use super::agenda::{Agenda, Work};
 use super::tasks::Caller;
+use super::work_queue::{Work, WorkQueue};
 use crate::core::{Osd, ScrubPlace, ShelfMessage};
 use cairn_coding::task::{Error, Reply};
 use cairn_coding::{BLOCK, Canary, Count};
@@ -98,7 +98,7 @@ pub enum HandoverStep {
     Offer(Option<Box<Handover>>),
 }
 
-/// An agenda's part in the handover.
+/// A work queue's part in the handover.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Telling {
     /// The members that have yet to answer `Ask`, and when it was sent.
@@ -121,9 +121,9 @@ pub(super) struct Storing {
     pub since: Steady,
 }
 
-fn layout(agenda: &Agenda) -> (u8, Option<u16>, Vec<(u16, Epoch)>) {
-    let sets = agenda.basis.sets.iter().map(|set| (set.code.id, set.changed));
-    (agenda.basis.split_bits, agenda.basis.code.map(|code| code.id), sets.collect())
+fn layout(work_queue: &WorkQueue) -> (u8, Option<u16>, Vec<(u16, Epoch)>) {
+    let sets = work_queue.basis.sets.iter().map(|set| (set.code.id, set.changed));
+    (work_queue.basis.split_bits, work_queue.basis.code.map(|code| code.id), sets.collect())
 }
 
 impl Osd {
@@ -137,19 +137,22 @@ impl Osd {
         self.send_shelf_message(to, ShelfMessage::Handover(HandoverMessage { pgid, stamp, step }.into()));
     }
 
-    /// Lets a new agenda go on where the last one has ended, as soon as that is known.
+    /// Lets a new work queue go on where the last one has ended, as soon as that is known.
     pub(super) fn take_over(&mut self, pgid: PgId) -> Option<()> {
         let (now, is_level_4) = (self.now.steady, self.is_level_4());
-        self.coding.agendas.get(&pgid).filter(|agenda| agenda.is_new && agenda.basis.settled.is_some())?;
+        self.coding
+            .work_queues
+            .get(&pgid)
+            .filter(|work_queue| work_queue.is_new && work_queue.basis.settled.is_some())?;
         let members = self.other_members(pgid);
-        let (agenda, group) = (self.coding.agendas.get_mut(&pgid)?, self.groups.get_mut(&pgid)?);
+        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.groups.get_mut(&pgid)?);
         let Some((_, handover)) = &group.handover else {
-            match &agenda.telling.asked {
-                Some((silent, at)) => agenda.is_new = !silent.is_empty() && now.ms_since(*at) < ASK_MS,
-                None if !is_level_4 || group.pg.log().head() == Version::ZERO => agenda.is_new = false,
+            match &work_queue.telling.asked {
+                Some((silent, at)) => work_queue.is_new = !silent.is_empty() && now.ms_since(*at) < ASK_MS,
+                None if !is_level_4 || group.pg.log().head() == Version::ZERO => work_queue.is_new = false,
                 None => {
-                    let stamp = (agenda.basis.interval, 0);
-                    agenda.telling.asked = Some((members.clone(), now));
+                    let stamp = (work_queue.basis.interval, 0);
+                    work_queue.telling.asked = Some((members.clone(), now));
                     members
                         .into_iter()
                         .for_each(|osd| self.send_handover(osd, pgid, stamp, HandoverStep::Ask));
@@ -157,29 +160,29 @@ impl Osd {
             }
             return None;
         };
-        agenda.is_new = false;
-        if handover.layout.0 == agenda.basis.split_bits
+        work_queue.is_new = false;
+        if handover.layout.0 == work_queue.basis.split_bits
             && group.scrub_place.is_none()
             && handover.last_scrub == group.pg.info().history.last_scrub
             && !self.scrubs.is_requested(pgid)
         {
             group.scrub_place.clone_from(&handover.scrub);
         }
-        if agenda.counted.is_none() {
-            (agenda.counted, agenda.uncounted_bytes) = (handover.count, handover.written_bytes);
+        if work_queue.counted.is_none() {
+            (work_queue.counted, work_queue.uncounted_bytes) = (handover.count, handover.written_bytes);
         }
-        if handover.layout != layout(agenda) {
+        if handover.layout != layout(work_queue) {
             return None;
         }
-        if handover.count.is_some() && agenda.outdated().next().is_none() {
-            agenda.passes.remove(&Work::Convert);
-            agenda.ended.insert(Work::Convert, now);
-            (agenda.written.0, agenda.is_tidy) = (handover.written_bytes, handover.is_tidy);
+        if handover.count.is_some() && work_queue.outdated().next().is_none() {
+            work_queue.passes.remove(&Work::Convert);
+            work_queue.ended.insert(Work::Convert, now);
+            (work_queue.written.0, work_queue.is_tidy) = (handover.written_bytes, handover.is_tidy);
         }
-        if handover.is_swept && !agenda.has_target() {
-            agenda.passes.remove(&Work::Reconcile);
+        if handover.is_swept && !work_queue.has_target() {
+            work_queue.passes.remove(&Work::Reconcile);
         }
-        agenda.follow_from(handover.released_to);
+        work_queue.follow_from(handover.released_to);
         Some(())
     }
 
@@ -187,32 +190,32 @@ impl Osd {
     pub(super) fn hand_over(&mut self, pgid: PgId, wants_answer: bool) -> Option<()> {
         let (now, has_bulk_write) = (self.now.steady, self.coding.has_bulk_write(pgid));
         self.is_level_4().then_some(())?;
-        let (agenda, group) = (self.coding.agendas.get_mut(&pgid)?, self.groups.get(&pgid)?);
-        let is_idle = agenda.task.is_none() && !has_bulk_write && agenda.is_released();
-        agenda.telling.stored_at.take_if(|at| is_idle && !wants_answer && now.ms_since(*at) >= QUIET_MS);
-        if !wants_answer && (agenda.is_new || agenda.basis.settled.is_none()) {
+        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.groups.get(&pgid)?);
+        let is_idle = work_queue.task.is_none() && !has_bulk_write && work_queue.is_released();
+        work_queue.telling.stored_at.take_if(|at| is_idle && !wants_answer && now.ms_since(*at) >= QUIET_MS);
+        if !wants_answer && (work_queue.is_new || work_queue.basis.settled.is_none()) {
             return None;
         }
-        let is_converting = agenda.passes.contains_key(&Work::Convert);
+        let is_converting = work_queue.passes.contains_key(&Work::Convert);
         let handover = Handover {
-            released_to: agenda.released_to,
-            layout: layout(agenda),
-            count: agenda.counted,
-            written_bytes: agenda.uncounted_bytes.max(if is_converting { BLOCK } else { 0 }),
+            released_to: work_queue.released_to,
+            layout: layout(work_queue),
+            count: work_queue.counted,
+            written_bytes: work_queue.uncounted_bytes.max(if is_converting { BLOCK } else { 0 }),
             length_bytes: group.pg.info().tally.at_least_zero().bytes,
-            is_tidy: agenda.is_tidy && !is_converting,
-            is_swept: agenda.is_swept() && agenda.telling.stored_at.is_none(),
+            is_tidy: work_queue.is_tidy && !is_converting,
+            is_swept: work_queue.is_swept() && work_queue.telling.stored_at.is_none(),
             // An operator gets the findings of a whole scrub.
             scrub: group.scrub_place.clone().filter(|_| !self.scrubs.is_requested(pgid)),
             last_scrub: group.pg.info().history.last_scrub,
         };
-        let told = group.handover.as_ref().zip(agenda.telling.told_at);
+        let told = group.handover.as_ref().zip(work_queue.telling.told_at);
         if !wants_answer && told.is_some_and(|((_, told), at)| !handover.is_news(told, now.ms_since(at))) {
             return None;
         }
-        let stamp = (agenda.basis.interval, self.coding.tasks.next_number());
+        let stamp = (work_queue.basis.interval, self.coding.tasks.next_number());
         let members = self.other_members(pgid);
-        let telling = &mut self.coding.agendas.get_mut(&pgid)?.telling;
+        let telling = &mut self.coding.work_queues.get_mut(&pgid)?.telling;
         telling.told_at = Some(now);
         if wants_answer {
             telling.confirming = Some((stamp.1, members.clone()));
@@ -231,8 +234,9 @@ impl Osd {
         from: OsdId,
         HandoverMessage { pgid, stamp, step }: HandoverMessage,
     ) {
-        let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.basis.interval == stamp.0);
-        match (step, self.groups.get_mut(&pgid), agenda) {
+        let work_queue =
+            self.coding.work_queues.get_mut(&pgid).filter(|work_queue| work_queue.basis.interval == stamp.0);
+        match (step, self.groups.get_mut(&pgid), work_queue) {
             (HandoverStep::Keep(handover, wants_answer), group, _) => {
                 if let Some(group) = group {
                     let is_outdated = stamp.0 < group.pg.info().history.same_interval_since
@@ -246,9 +250,9 @@ impl Osd {
                     self.send_handover(from, pgid, stamp, HandoverStep::Kept);
                 }
             }
-            (HandoverStep::Kept, _, Some(agenda)) => {
+            (HandoverStep::Kept, _, Some(work_queue)) => {
                 if let Some((_, silent)) =
-                    agenda.telling.confirming.as_mut().filter(|(first, _)| stamp.1 >= *first)
+                    work_queue.telling.confirming.as_mut().filter(|(first, _)| stamp.1 >= *first)
                 {
                     silent.remove(&from);
                 }
@@ -259,8 +263,9 @@ impl Osd {
                 let handover = group.and_then(|group| Some(group.handover.as_ref()?.1.clone()));
                 self.send_handover(from, pgid, stamp, HandoverStep::Offer(handover));
             }
-            (HandoverStep::Offer(handover), Some(group), Some(agenda)) if agenda.is_new => {
-                let was_asked = agenda.telling.asked.as_mut().is_some_and(|(silent, _)| silent.remove(&from));
+            (HandoverStep::Offer(handover), Some(group), Some(work_queue)) if work_queue.is_new => {
+                let was_asked =
+                    work_queue.telling.asked.as_mut().is_some_and(|(silent, _)| silent.remove(&from));
                 if was_asked
                     && group.handover.is_none()
                     && group.pg.info().history.same_interval_since == stamp.0
@@ -303,7 +308,7 @@ impl Osd {
         let is_unused =
             self.maps.current()?.shard_sets(pgid).iter().find(|set| set.code.id == code)?.is_unused;
         let is_hasty = Canary::PutBeforeHandover.is(self.config.coding_canary);
-        let telling = &mut self.coding.agendas.get_mut(&pgid)?.telling;
+        let telling = &mut self.coding.work_queues.get_mut(&pgid)?.telling;
         telling.stored_at = (!is_hasty).then_some(now);
         let must_tell = telling.confirming.is_none() && !is_hasty;
         if is_unused && telling.opened_at.is_none_or(|at| now.ms_since(at) >= STORING_MS.1) {
@@ -313,7 +318,7 @@ impl Osd {
         if must_tell {
             self.hand_over(pgid, true);
         }
-        let confirming = &self.coding.agendas.get(&pgid)?.telling.confirming;
+        let confirming = &self.coding.work_queues.get(&pgid)?.telling.confirming;
         Some(!is_unused && confirming.as_ref().map_or(is_hasty, |(_, silent)| silent.is_empty()))
     }
 }

@@ -5,13 +5,12 @@
 //! | as a holder: requests for shards; removal of those that have moved away | `shelves` |
 //! | the calls of procedures, and their deadlines | `tasks` |
 //! | clients' reads of coded sectors | `reads` |
-//! | as a primary: what a PG has to do; whose turn it is; its reports | `agenda`; `turns`; `report` |
+//! | as a primary: what a PG has to do; whose turn it is; its reports | `work_queue`; `turns`; `report` |
 //! | what the next primary must know | `handover` |
 //! | how much of this OSD's space conversions and moves may take | `room` |
 //! | the last step of a fold | `commit` |
 //! | writes of imports and restores, straight to shards | `bulk` |
 
-mod agenda;
 mod bulk;
 mod commit;
 mod handover;
@@ -21,6 +20,7 @@ mod room;
 mod shelves;
 mod tasks;
 mod turns;
+mod work_queue;
 
 pub use handover::{Handover, HandoverMessage, HandoverStep};
 pub(super) use reads::holes_for;
@@ -128,7 +128,7 @@ pub(super) enum CodingOp {
     Bulk(Box<bulk::BulkWrite>),
 }
 
-/// In a cluster without erasure coding, it has only the agendas that count.
+/// In a cluster without erasure coding, it has only the work queues that count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Coding {
     pub wake_at: Option<Steady>,
@@ -138,7 +138,7 @@ pub(super) struct Coding {
     shelves: shelves::Shelves,
     tasks: tasks::Tasks,
     /// The PGs that are led here.
-    agendas: BTreeMap<PgId, agenda::Agenda>,
+    work_queues: BTreeMap<PgId, work_queue::WorkQueue>,
     /// Time of the next look at them, and of the last one.
     turn_at: Option<Steady>,
     looked_at: Steady,
@@ -165,7 +165,7 @@ impl Osd {
     pub(super) fn coding_on_map(&mut self, before: Option<&OsdMap>) {
         self.shelves_on_map(before);
         self.resume_storing();
-        if !self.coding.agendas.is_empty()
+        if !self.coding.work_queues.is_empty()
             || self.is_level_4()
             || self.maps.current().is_some_and(|map| !map.shards.is_empty())
         {

@@ -1,6 +1,6 @@
 //! Shards in the reports to the mgr. A PG is clean only with all of them, so whatever waits for that waits for them.
 
-use super::agenda::Work;
+use super::work_queue::Work;
 use crate::core::Osd;
 use cairn_coding::Count;
 use cairn_types::{CodingStat, PgId, PgReport, PgState, ShardSet};
@@ -8,7 +8,7 @@ use cairn_types::{CodingStat, PgId, PgReport, PgState, ShardSet};
 impl Osd {
     fn space_of(&self, pgid: PgId) -> Option<Count> {
         self.coding
-            .agendas
+            .work_queues
             .get(&pgid)?
             .estimate(self.groups.get(&pgid)?.pg.info().tally.at_least_zero().bytes)
     }
@@ -16,18 +16,18 @@ impl Osd {
     /// What this OSD knows of the erasure coding of a PG that it leads; `None` if that has no shard set.
     pub fn coding_stat(&self, pgid: PgId) -> Option<CodingStat> {
         let map = self.maps.current().filter(|map| map.shards.contains_key(&pgid))?;
-        let agenda = self.coding.agendas.get(&pgid);
+        let work_queue = self.coding.work_queues.get(&pgid);
         let (mut stat, space) = (CodingStat::default(), self.space_of(pgid).unwrap_or_default().space);
         (stat.replicated_bytes, stat.coded_bytes) = (space.replicated_bytes, space.coded_bytes);
-        stat.lost = agenda.map(|agenda| agenda.lost.lost.clone()).unwrap_or_default();
-        let is_idle = self.is_agenda_current(pgid)
-            && agenda.is_some_and(|agenda| {
-                let is_folded = agenda.is_tidy || !self.conditions(map, pgid).wants_folding;
+        stat.lost = work_queue.map(|work_queue| work_queue.lost.lost.clone()).unwrap_or_default();
+        let is_idle = self.is_work_queue_current(pgid)
+            && work_queue.is_some_and(|work_queue| {
+                let is_folded = work_queue.is_tidy || !self.conditions(map, pgid).wants_folding;
                 is_folded
-                    && agenda.basis.settled.is_some()
-                    && agenda.written.0 == 0
-                    && agenda.outdated().next().is_none()
-                    && !agenda.passes.contains_key(&Work::Convert)
+                    && work_queue.basis.settled.is_some()
+                    && work_queue.written.0 == 0
+                    && work_queue.outdated().next().is_none()
+                    && !work_queue.passes.contains_key(&Work::Convert)
             });
         stat.busy_pgs = (!is_idle).into();
         Some(stat)

@@ -37,8 +37,8 @@ pub(in crate::core) struct Caller {
 /// Who waits for a task.
 #[derive(Clone, Debug)]
 pub(super) enum Owner {
-    /// The agenda of its PG.
-    Agenda,
+    /// The work queue of its PG.
+    WorkQueue,
     /// A client's operation, on a version with this generation.
     Op(OpId, Generation),
     /// A client's write to shards.
@@ -118,7 +118,8 @@ impl Osd {
     where
         F: Future<Output = Result<Outcome, Error>> + Send + Sync + 'static,
     {
-        let is_cramped = self.coding.agendas.get(&pgid).is_some_and(|agenda| agenda.fails_to_unfold());
+        let is_cramped =
+            self.coding.work_queues.get(&pgid).is_some_and(|work_queue| work_queue.fails_to_unfold());
         let setting = Setting {
             sets: self.maps.current().map_or(Vec::new(), |map| map.shard_sets(pgid).to_vec()),
             replicas: self
@@ -133,7 +134,11 @@ impl Osd {
             } else {
                 usize::MAX
             }),
-            hopeless: if matches!(owner, Owner::Agenda) { self.hopeless(pgid) } else { Default::default() },
+            hopeless: if matches!(owner, Owner::WorkQueue) {
+                self.hopeless(pgid)
+            } else {
+                Default::default()
+            },
             canary: self.config.coding_canary,
         };
         let tasks = &mut self.coding.tasks;
@@ -149,7 +154,7 @@ impl Osd {
     /// Whether a task runs, and what it relies on still holds.
     pub(super) fn is_task_valid(&self, task: u64) -> bool {
         self.coding.tasks.running.get(&task).is_some_and(|running| {
-            matches!(running.owner, Owner::Op(..)) || self.is_agenda_current(running.pgid)
+            matches!(running.owner, Owner::Op(..)) || self.is_work_queue_current(running.pgid)
         })
     }
 
@@ -168,7 +173,7 @@ impl Osd {
             };
             let (pgid, owner) = (running.pgid, running.owner.clone());
             let Poll::Ready(result) = state else {
-                let is_urgent = !matches!(owner, Owner::Agenda);
+                let is_urgent = !matches!(owner, Owner::WorkQueue);
                 calls.into_iter().for_each(|(ticket, call)| {
                     self.carry_out_call(Caller { task, ticket }, pgid, is_urgent, call)
                 });
@@ -178,8 +183,8 @@ impl Osd {
             match (owner, result) {
                 (Owner::Op(id, generation), result) => self.shards_read(id, generation, result),
                 (Owner::Bulk(id), result) => self.shards_written(id, result),
-                (Owner::Agenda, Ok(Outcome::Page(progress))) => self.end_turn(pgid, Ok(*progress)),
-                (Owner::Agenda, result) => {
+                (Owner::WorkQueue, Ok(Outcome::Page(progress))) => self.end_turn(pgid, Ok(*progress)),
+                (Owner::WorkQueue, result) => {
                     self.end_turn(pgid, Err(result.err().unwrap_or(Error::Unavailable)))
                 }
             }
@@ -316,9 +321,9 @@ impl Osd {
         let Some(sent) = is_meant.then(|| all.remove(&tag.number)).flatten() else { return };
         if tag.is_urgent
             && matches!(&answer, Answer::Found(found) if !found.damaged.is_empty())
-            && let Some(agenda) = self.coding.agendas.get_mut(&sent.pgid)
+            && let Some(work_queue) = self.coding.work_queues.get_mut(&sent.pgid)
         {
-            agenda.suspect(sent.shard.head());
+            work_queue.suspect(sent.shard.head());
         }
         self.reply_to(sent.caller, Reply::Answer(answer));
     }

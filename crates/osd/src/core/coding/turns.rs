@@ -1,8 +1,8 @@
 //! When a PG folds, and whose turn it is.
 
 use super::Coding;
-use super::agenda::{Agenda, Basis, Pass, Work};
 use super::tasks::{Outcome, Owner};
+use super::work_queue::{Basis, Pass, Work, WorkQueue};
 use crate::core::Osd;
 use cairn_coding::pass::{self, Progress};
 use cairn_coding::shelf::start_of;
@@ -67,12 +67,12 @@ impl Coding {
 }
 
 impl Osd {
-    fn has_agenda(&self, map: &OsdMap, pgid: PgId) -> bool {
+    fn has_work_queue(&self, map: &OsdMap, pgid: PgId) -> bool {
         self.leads(pgid) && (self.is_level_4() || map.shards.contains_key(&pgid))
     }
 
     pub(super) fn basis(&self, pgid: PgId) -> Option<Basis> {
-        let map = self.maps.current().filter(|map| self.is_up() && self.has_agenda(map, pgid))?;
+        let map = self.maps.current().filter(|map| self.is_up() && self.has_work_queue(map, pgid))?;
         let pg = &self.groups.get(&pgid)?.pg;
         let mut sets = map.shard_sets(pgid).to_vec();
         sets.iter_mut().for_each(|set| set.is_unused = false);
@@ -89,8 +89,11 @@ impl Osd {
         })
     }
 
-    pub(super) fn is_agenda_current(&self, pgid: PgId) -> bool {
-        self.coding.agendas.get(&pgid).is_some_and(|agenda| self.basis(pgid).as_ref() == Some(&agenda.basis))
+    pub(super) fn is_work_queue_current(&self, pgid: PgId) -> bool {
+        self.coding
+            .work_queues
+            .get(&pgid)
+            .is_some_and(|work_queue| self.basis(pgid).as_ref() == Some(&work_queue.basis))
     }
 
     pub(super) fn conditions(&self, map: &OsdMap, pgid: PgId) -> Conditions {
@@ -134,8 +137,8 @@ impl Osd {
 
     /// See [`cairn_coding::task::Setting::hopeless`].
     pub(super) fn hopeless(&self, pgid: PgId) -> BTreeSet<ObjectKey> {
-        let Some(agenda) = self.coding.agendas.get(&pgid) else { return BTreeSet::new() };
-        agenda.read_errors.older_than(self.now.steady, READ_ERROR_GRACE * self.config.fold_quiet_ms)
+        let Some(work_queue) = self.coding.work_queues.get(&pgid) else { return BTreeSet::new() };
+        work_queue.read_errors.older_than(self.now.steady, READ_ERROR_GRACE * self.config.fold_quiet_ms)
     }
 
     /// Whether a write that finds no room should wait for folding. Without writes, that ends.
@@ -154,13 +157,13 @@ impl Osd {
                 return true;
             }
         }
-        self.coding.agendas.range(PgId { pool, seed: 0 }..=PgId { pool, seed: u32::MAX }).any(
-            |(pgid, agenda)| {
+        self.coding.work_queues.range(PgId { pool, seed: 0 }..=PgId { pool, seed: u32::MAX }).any(
+            |(pgid, work_queue)| {
                 let Conditions { wants_folding, may_change, .. } = self.conditions(map, *pgid);
                 let has_pass =
-                    agenda.passes.get(&Work::Convert).is_some_and(|pass| pass.failures <= STUCK_FAILURES);
-                agenda.freed_at.is_some_and(|at| self.now.steady.ms_since(at) < USAGE_KNOWN_MS)
-                    || has_pass && wants_folding && may_change && agenda.basis.settled.is_some()
+                    work_queue.passes.get(&Work::Convert).is_some_and(|pass| pass.failures <= STUCK_FAILURES);
+                work_queue.freed_at.is_some_and(|at| self.now.steady.ms_since(at) < USAGE_KNOWN_MS)
+                    || has_pass && wants_folding && may_change && work_queue.basis.settled.is_some()
             },
         )
     }
@@ -168,9 +171,11 @@ impl Osd {
     pub(in crate::core) fn give_turns(&mut self) {
         let (now, Some(map)) = (self.now.steady, self.maps.current().cloned()) else { return };
         let led: Vec<PgId> =
-            self.groups.keys().copied().filter(|pgid| self.has_agenda(&map, *pgid)).collect();
-        for (_, agenda) in self.coding.agendas.extract_if(.., |pgid, _| led.binary_search(pgid).is_err()) {
-            agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
+            self.groups.keys().copied().filter(|pgid| self.has_work_queue(&map, *pgid)).collect();
+        for (_, work_queue) in
+            self.coding.work_queues.extract_if(.., |pgid, _| led.binary_search(pgid).is_err())
+        {
+            work_queue.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
         }
 
         self.coding.full_since.retain(|pool, at| {
@@ -178,26 +183,26 @@ impl Osd {
                 && map.pools.get(pool).is_some_and(|pool| pool.coding.pressure != Pressure::Urgent)
         });
         let mut ready = led.clone();
-        ready.retain(|pgid| self.update_agenda(&map, *pgid, led.len()).is_some());
+        ready.retain(|pgid| self.update_work_queue(&map, *pgid, led.len()).is_some());
         self.coding.allowances.retain(|pool, _| ready.iter().any(|pgid| pgid.pool == *pool));
         ready.chunk_by(|a, b| a.pool == b.pool).for_each(|pgs| self.keep_up(&map, pgs));
         self.coding.looked_at = now;
 
         let (mut free, mut due) = ([TASKS_MAX; 2], Vec::new());
-        for (pgid, agenda) in &self.coding.agendas {
-            match agenda.task {
+        for (pgid, work_queue) in &self.coding.work_queues {
+            match work_queue.task {
                 Some((_, work, _)) => free[usize::from(work == Work::Convert)] -= 1,
                 None if ready.binary_search(pgid).is_err() => {}
                 None => {
                     // Moves go first. Other passes take turns, so that endless folding starves no scrub.
                     let rank = |work, pass: &Pass| {
                         (
-                            work > Work::Reconcile || work == Work::Reconcile && !agenda.has_target(),
+                            work > Work::Reconcile || work == Work::Reconcile && !work_queue.has_target(),
                             pass.not_before,
                             work,
                         )
                     };
-                    due.extend(agenda.due(now).map(|(work, pass)| (rank(*work, pass), *pgid)));
+                    due.extend(work_queue.due(now).map(|(work, pass)| (rank(*work, pass), *pgid)));
                 }
             }
         }
@@ -212,75 +217,76 @@ impl Osd {
             self.hand_over(*pgid, false);
         }
         if !led.is_empty() {
-            let has_work = |agenda: &Agenda| {
+            let has_work = |work_queue: &WorkQueue| {
                 let is_changing =
-                    agenda.basis.settled.is_none() || now.ms_since(agenda.written.1) < LOOK_MS.1;
-                !agenda.passes.is_empty() || is_changing && !agenda.basis.sets.is_empty()
+                    work_queue.basis.settled.is_none() || now.ms_since(work_queue.written.1) < LOOK_MS.1;
+                !work_queue.passes.is_empty() || is_changing && !work_queue.basis.sets.is_empty()
             };
-            let is_busy = ready.len() < led.len() || self.coding.agendas.values().any(has_work);
+            let is_busy = ready.len() < led.len() || self.coding.work_queues.values().any(has_work);
             self.coding.turn_by(now.next_round_ms(if is_busy { LOOK_MS.0 } else { LOOK_MS.1 }));
         }
     }
 
     /// Begins the passes that one of the `led` PGs needs by itself. Returns `None` if it can do nothing now.
-    fn update_agenda(&mut self, map: &OsdMap, pgid: PgId, led: usize) -> Option<()> {
+    fn update_work_queue(&mut self, map: &OsdMap, pgid: PgId, led: usize) -> Option<()> {
         let (now, basis, from) = (self.now.steady, self.basis(pgid)?, self.whoami());
         let Conditions { wants_folding, may_change, cold_before, .. } = self.conditions(map, pgid);
         let pg = &self.groups.get(&pgid)?.pg;
-        let agenda = self.coding.agendas.entry(pgid).or_insert_with(|| Agenda::new(basis.clone(), pg, now));
-        if agenda.basis != basis {
-            agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
-            agenda.rebase(basis, pg, now);
+        let work_queue =
+            self.coding.work_queues.entry(pgid).or_insert_with(|| WorkQueue::new(basis.clone(), pg, now));
+        if work_queue.basis != basis {
+            work_queue.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
+            work_queue.rebase(basis, pg, now);
         }
         self.take_over(pgid);
-        let (agenda, group) = (self.coding.agendas.get_mut(&pgid)?, self.groups.get(&pgid)?);
+        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.groups.get(&pgid)?);
         let pg = &group.pg;
-        agenda.follow(pg, now);
-        agenda.plan_rebuild(now);
+        work_queue.follow(pg, now);
+        work_queue.plan_rebuild(now);
         let is_whole = map.used_shard_sets(pgid).all(|set| set.is_whole(map));
         match group.scrub_place.as_ref().filter(|place| place.is_at_shards && is_whole) {
             Some(place) => {
                 let sum = Progress { next: place.after.clone(), ..Progress::default() };
-                agenda.passes.entry(Work::Scrub).or_insert(Pass { sum, ..Pass::default() });
+                work_queue.passes.entry(Work::Scrub).or_insert(Pass { sum, ..Pass::default() });
             }
-            None => drop(agenda.passes.remove(&Work::Scrub)),
+            None => drop(work_queue.passes.remove(&Work::Scrub)),
         }
 
         let scan_ms = pg.info().tally.at_least_zero().objects.saturating_mul(REST_PER_OBJECT_MS);
         let rest_ms = scan_ms.max(self.config.fold_quiet_ms / 10);
-        agenda.plan_room(now, rest_ms);
+        work_queue.plan_room(now, rest_ms);
         let has_rested = |work, rest_ms| {
-            !agenda.passes.contains_key(&work)
-                && agenda.ended.get(&work).is_none_or(|at| now.ms_since(*at) >= rest_ms)
+            !work_queue.passes.contains_key(&work)
+                && work_queue.ended.get(&work).is_none_or(|at| now.ms_since(*at) >= rest_ms)
         };
-        let are_up = agenda.basis.sets.iter().flat_map(ShardSet::osds).all(|osd| map.is_up(osd));
-        let sweeps = agenda.is_unswept
+        let are_up = work_queue.basis.sets.iter().flat_map(ShardSet::osds).all(|osd| map.is_up(osd));
+        let sweeps = work_queue.is_unswept
             && has_rested(Work::Reconcile, rest_ms + if are_up { 0 } else { DEGRADED_REST_MS });
-        let is_quiet = now.ms_since(agenda.written.1) >= self.config.fold_quiet_ms;
-        let counted = agenda.counted.unwrap_or_default();
+        let is_quiet = now.ms_since(work_queue.written.1) >= self.config.fold_quiet_ms;
+        let counted = work_queue.counted.unwrap_or_default();
         let is_cold = counted.oldest_uncompressed.is_some_and(|oldest| Some(oldest) < cold_before);
         let converts = match wants_folding && may_change {
-            true => is_quiet && (agenda.written.0 > 0 || !agenda.is_tidy),
-            false => agenda.written.0 > 0,
+            true => is_quiet && (work_queue.written.0 > 0 || !work_queue.is_tidy),
+            false => work_queue.written.0 > 0,
         } || may_change
-            && (is_cold || counted.lacks_allocations || agenda.outdated().next().is_some());
+            && (is_cold || counted.lacks_allocations || work_queue.outdated().next().is_some());
         // A mere count can wait while its estimate is good, so all PGs together take the time of one.
-        let can_wait = agenda.basis.sets.is_empty()
-            && !agenda.has_new_header
-            && agenda.uncounted_bytes < counted.stored_bytes / 4;
+        let can_wait = work_queue.basis.sets.is_empty()
+            && !work_queue.has_new_header
+            && work_queue.uncounted_bytes < counted.stored_bytes / 4;
         let pause_ms = if can_wait { scan_ms.saturating_mul(led as u64).max(rest_ms) } else { rest_ms };
         if converts && has_rested(Work::Convert, pause_ms) {
-            agenda.begin_convert(is_quiet);
+            work_queue.begin_convert(is_quiet);
         }
         if sweeps {
-            agenda.is_unswept = false;
-            agenda.passes.insert(Work::Reconcile, Pass::default());
+            work_queue.is_unswept = false;
+            work_queue.passes.insert(Work::Reconcile, Pass::default());
         }
-        if !agenda.news.0.is_empty() && agenda.news.1 <= now {
-            agenda.news.1 = now.plus_ms(REPEAT_MS);
-            let sets = agenda.basis.sets.iter();
-            let news =
-                sets.filter_map(|set| Some((set.code.id, *agenda.news.0.get(&set.code.id)?, set.changed)));
+        if !work_queue.news.0.is_empty() && work_queue.news.1 <= now {
+            work_queue.news.1 = now.plus_ms(REPEAT_MS);
+            let sets = work_queue.basis.sets.iter();
+            let news = sets
+                .filter_map(|set| Some((set.code.id, *work_queue.news.0.get(&set.code.id)?, set.changed)));
             for (code, filled, changed) in Vec::from_iter(news) {
                 let filled = filled.map(|since| {
                     if Canary::EndMoveWithoutSince.is(self.config.coding_canary) {
@@ -305,29 +311,29 @@ impl Osd {
     fn keep_up(&mut self, map: &OsdMap, pgs: &[PgId]) {
         let (mut size, mut backlog, mut folding, mut is_urgent) = (0_u128, 0_u128, 0, false);
         let mut idle = BTreeMap::new();
-        for (pgid, agenda) in pgs.iter().filter_map(|pgid| self.coding.agendas.get_key_value(pgid)) {
+        for (pgid, work_queue) in pgs.iter().filter_map(|pgid| self.coding.work_queues.get_key_value(pgid)) {
             let conditions = self.conditions(map, *pgid);
             let is_stuck =
-                agenda.passes.get(&Work::Convert).is_some_and(|pass| pass.failures > STUCK_FAILURES);
+                work_queue.passes.get(&Work::Convert).is_some_and(|pass| pass.failures > STUCK_FAILURES);
             if conditions.wants_folding
                 && conditions.may_change
                 && !is_stuck
-                && agenda.basis.settled.is_some()
+                && work_queue.basis.settled.is_some()
             {
-                let counted = agenda.counted.unwrap_or_default();
+                let counted = work_queue.counted.unwrap_or_default();
                 let (own, waiting) = (
                     u128::from(counted.space.coded_bytes + counted.foldable_bytes),
-                    u128::from(agenda.backlog()),
+                    u128::from(work_queue.backlog()),
                 );
                 (size, backlog, is_urgent) = (size + own, backlog + waiting, conditions.is_urgent);
                 // What the last pass could not fold, the next cannot either, unless that is a while ago.
-                let is_new = agenda.written.0 > 0
-                    || agenda
+                let is_new = work_queue.written.0 > 0
+                    || work_queue
                         .ended
                         .get(&Work::Convert)
                         .is_none_or(|at| self.now.steady.ms_since(*at) >= LOOK_MS.1)
-                        && !agenda.is_tidy;
-                match agenda.passes.contains_key(&Work::Convert) {
+                        && !work_queue.is_tidy;
+                match work_queue.passes.contains_key(&Work::Convert) {
                     true => folding += 1,
                     false => idle.extend(
                         (is_new && waiting > 0)
@@ -346,9 +352,9 @@ impl Osd {
         for ((Reverse(permille), pgid), waiting) in idle.into_iter().take(TASKS_MAX.saturating_sub(folding)) {
             if backlog > wanted
                 && permille >= REPLICATED_PERMILLE.into()
-                && let Some(agenda) = self.coding.agendas.get_mut(&pgid)
+                && let Some(work_queue) = self.coding.work_queues.get_mut(&pgid)
             {
-                agenda.begin_convert(false);
+                work_queue.begin_convert(false);
                 backlog -= waiting;
             }
         }
@@ -358,16 +364,19 @@ impl Osd {
         let Conditions { wants_folding, may_change, is_urgent, cold_before } = self.conditions(map, pgid);
         let (pool, records_allocation) = (map.pools.get(&pgid.pool)?, self.is_level_4());
         let (bits, seed) = (pgid.hash_bits(pool.pg_num), self.now.wall.0);
-        let failures = self.coding.agendas.get(&pgid)?.passes.get(&work)?.failures;
+        let failures = self.coding.work_queues.get(&pgid)?.passes.get(&work)?.failures;
         let is_short =
             work == Work::Convert && may_change && self.is_level_4() && (is_urgent || failures > 0);
         let relieved = if is_short { self.relieved_by_conversion(map, pgid) } else { Vec::new() };
-        let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
-        let (pass, may_change) =
-            (agenda.passes.get_mut(&work)?, may_change && agenda.counted.is_some() && !agenda.is_count_stale);
+        let work_queue =
+            self.coding.work_queues.get_mut(&pgid).filter(|work_queue| work_queue.task.is_none())?;
+        let (pass, may_change) = (
+            work_queue.passes.get_mut(&work)?,
+            may_change && work_queue.counted.is_some() && !work_queue.is_count_stale,
+        );
         pass.is_eager &= work != Work::Convert || wants_folding && may_change;
         let policy = Policy {
-            code: agenda.basis.code,
+            code: work_queue.basis.code,
             permille: wants_folding.then_some(if pass.is_eager { 0 } else { REPLICATED_PERMILLE / 2 }),
             cold_before,
             prefix: self.config.fold_prefix,
@@ -377,11 +386,13 @@ impl Osd {
         };
         let after = pass.sum.next.clone().unwrap_or_else(|| start_of(pgid.pool, pgid.seed));
         let objects: Vec<_> = match work {
-            Work::Release => std::iter::from_fn(|| agenda.deleted.pop_first()).take(RELEASED_MAX).collect(),
-            Work::Repair => agenda.suspects.pop_first().into_iter().collect(),
+            Work::Release => {
+                std::iter::from_fn(|| work_queue.deleted.pop_first()).take(RELEASED_MAX).collect()
+            }
+            Work::Repair => work_queue.suspects.pop_first().into_iter().collect(),
             _ => Vec::new(),
         };
-        let task = self.new_task(pgid, Owner::Agenda, |mut cx| async move {
+        let task = self.new_task(pgid, Owner::WorkQueue, |mut cx| async move {
             pass::ask_fills(&mut cx, &after, &relieved).await;
             let page = match (work, objects.first()) {
                 (Work::Repair, Some(object)) => pass::repair_object(&cx, object, seed).await,
@@ -394,7 +405,7 @@ impl Osd {
             };
             page.map(|page| Outcome::Page(page.into()))
         });
-        self.coding.agendas.get_mut(&pgid)?.task = Some((task, work, self.now.steady));
+        self.coding.work_queues.get_mut(&pgid)?.task = Some((task, work, self.now.steady));
         self.resume_task(task, None);
         Some(())
     }
@@ -406,19 +417,20 @@ impl Osd {
             page.damaged.drain(..).for_each(|(object, osd)| group.scrub.note_damaged(object, osd));
             self.coding.allow(pgid.pool, page.folded_bytes / 2);
         }
-        let task = self.coding.agendas.get_mut(&pgid).and_then(|agenda| agenda.task.take());
+        let task = self.coding.work_queues.get_mut(&pgid).and_then(|work_queue| work_queue.task.take());
         let Some((_, work, since)) = task else { return };
         let mut paced_us = 0;
         if let (Work::Scrub, Ok(page)) = (work, &result) {
             paced_us = self.shards_scrubbed(pgid, page);
         }
-        let (Some(agenda), Some(map)) = (self.coding.agendas.get_mut(&pgid), self.maps.current()) else {
+        let (Some(work_queue), Some(map)) = (self.coding.work_queues.get_mut(&pgid), self.maps.current())
+        else {
             return;
         };
-        let is_degraded = agenda.basis.sets.iter().any(|set| !set.is_whole(map));
+        let is_degraded = work_queue.basis.sets.iter().any(|set| !set.is_whole(map));
         let percent = match work {
             Work::Scrub if !self.scrubs.is_requested(pgid) => 100,
-            Work::Convert if has_clients && agenda.basis.sets.is_empty() => COUNT_PAUSE_PERCENT,
+            Work::Convert if has_clients && work_queue.basis.sets.is_empty() => COUNT_PAUSE_PERCENT,
             Work::Reconcile | Work::Rebuild if has_clients && is_degraded => {
                 u64::from(self.config.restore_pause_percent)
             }
@@ -429,43 +441,42 @@ impl Osd {
         };
         // A page that has waited for a dead peer has not loaded anything.
         let until = Steady(now.0 + paced_us.max((now.0 - since.0).min(1_000_000) * percent / 100));
-        agenda.advance(work, result, now, until);
+        work_queue.advance(work, result, now, until);
         if work == Work::MakeRoom {
-            agenda.room_from = now.plus_ms(4 * now.ms_since(since));
+            work_queue.room_from = now.plus_ms(4 * now.ms_since(since));
         }
     }
 
     /// Begins the scrub of a PG's shards anew. A sweep goes with it.
     pub(in crate::core) fn scrub_shards(&mut self, pgid: PgId) {
-        if let Some(agenda) = self.coding.agendas.get_mut(&pgid) {
-            if let Some((task, ..)) = agenda.task.take_if(|(_, work, _)| *work == Work::Scrub) {
+        if let Some(work_queue) = self.coding.work_queues.get_mut(&pgid) {
+            if let Some((task, ..)) = work_queue.task.take_if(|(_, work, _)| *work == Work::Scrub) {
                 self.coding.tasks.abort(task);
             }
-            agenda.passes.remove(&Work::Scrub);
-            agenda.is_unswept = true;
+            work_queue.passes.remove(&Work::Scrub);
+            work_queue.is_unswept = true;
         }
         self.coding.turn_by(self.now.steady);
     }
 
     /// Whether a PG that is led here may still learn how far its scrub had come.
     pub(in crate::core) fn awaits_handover(&self, pgid: PgId) -> bool {
-        self.coding.agendas.get(&pgid).is_some_and(|agenda| agenda.is_new)
+        self.coding.work_queues.get(&pgid).is_some_and(|work_queue| work_queue.is_new)
     }
 
     /// Whether the shards of some PG are being scrubbed, and that is not stuck.
     pub(in crate::core) fn is_scrubbing_shards(&self) -> bool {
-        let is_running = |agenda: &Agenda| {
-            let pass = agenda.passes.get(&Work::Scrub);
-            agenda.basis.settled.is_some()
+        let is_running = |work_queue: &WorkQueue| {
+            let pass = work_queue.passes.get(&Work::Scrub);
+            work_queue.basis.settled.is_some()
                 && pass.is_some_and(|pass| pass.failures == 0 && !pass.sum.is_incomplete)
         };
-        self.coding.agendas.values().any(is_running)
+        self.coding.work_queues.values().any(is_running)
     }
 
     pub(super) fn is_reconciling(&self, pgid: PgId) -> bool {
-        self.coding
-            .agendas
-            .get(&pgid)
-            .is_some_and(|agenda| matches!(agenda.task, Some((_, Work::Reconcile | Work::Rebuild, _))))
+        self.coding.work_queues.get(&pgid).is_some_and(|work_queue| {
+            matches!(work_queue.task, Some((_, Work::Reconcile | Work::Rebuild, _)))
+        })
     }
 }

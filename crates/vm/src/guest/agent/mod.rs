@@ -22,7 +22,7 @@ const MISSED_MAX: u8 = 3;
 
 /// What the agent has said last.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Said {
+pub struct AgentReply {
     pub report: AgentReport,
     /// Bytes received and sent through user-mode networks, which QEMU does not count.
     pub traffic: [u64; 2],
@@ -33,7 +33,7 @@ pub struct Agent<S> {
     /// The freeze in progress, and its end.
     freeze: Option<(u64, Instant)>,
     missed: u8,
-    pub said: Option<Said>,
+    pub said: Option<AgentReply>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Agent<S> {
@@ -65,7 +65,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Agent<S> {
         let user: Vec<Mac> =
             nets.iter().filter(|net| matches!(net.link, Link::User { .. })).map(|net| net.mac).collect();
         let report = AgentReport { os, addresses: channel::addresses(&interfaces, &cards) };
-        (self.said, self.missed) = (Some(Said { report, traffic: channel::traffic(&interfaces, &user) }), 0);
+        (self.said, self.missed) =
+            (Some(AgentReply { report, traffic: channel::traffic(&interfaces, &user) }), 0);
     }
 
     async fn is_frozen(&mut self) -> Result<bool, String> {

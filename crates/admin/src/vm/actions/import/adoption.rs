@@ -6,7 +6,7 @@
 use crate::dependants::{Guard, Operation};
 use crate::name::ImageName;
 use crate::vm::Found;
-use crate::vm::records::Shelf;
+use crate::vm::records::RecordStore;
 use crate::{Admin, progress};
 use anyhow::{Context as _, bail};
 use cairn_client::image::{self, ImageError};
@@ -20,8 +20,8 @@ use crate::actions::target::Target;
 /// Most names that are tried for one image.
 const NAMES_MAX: u32 = 100;
 
-fn shelf(pool: &Pool) -> Shelf {
-    Shelf::new(pool, "cairn_adoptions")
+fn store(pool: &Pool) -> RecordStore {
+    RecordStore::new(pool, "cairn_adoptions")
 }
 
 fn key(vm: &VmName, former: &str) -> String {
@@ -33,7 +33,7 @@ pub async fn current_name(admin: &Admin, vm: &VmName, former: &ImageName) -> any
     let pool = admin.pool(&former.pool).await?;
     let mut name = former.clone();
     if let Err(ImageError::NotFound { .. }) = image::id_of(&pool, &former.image).await
-        && let Some(id) = shelf(&pool).get::<String>(&key(vm, &former.image)).await?
+        && let Some(id) = store(&pool).get::<String>(&key(vm, &former.image)).await?
         && let Some(now) = image::name_by_id(&pool, &id).await?
     {
         name.image = now;
@@ -96,13 +96,13 @@ impl Adoption {
             .ok()
             .filter(|now| now == id)
             .context("another image has its name now")?;
-        shelf(pool).put(&key(vm, &self.former), id).await?;
+        store(pool).put(&key(vm, &self.former), id).await?;
         self.rename(admin, name, &self.new).await
     }
 
     /// Removes the record: the former hypervisor may give the name to another disk.
     pub async fn end(&self, vm: &VmName) -> anyhow::Result<()> {
-        shelf(&self.found.pool).remove(&key(vm, &self.former)).await
+        store(&self.found.pool).remove(&key(vm, &self.former)).await
     }
 }
 

@@ -3,7 +3,7 @@
 use super::monitors::{Monitors, SimSession};
 use crate::NodeError;
 use crate::authority::env::Env;
-use crate::authority::office::Office;
+use crate::authority::issuer::Issuer;
 use crate::authority::talk::{Who, outcome};
 use crate::authority::{Certified, Request, key, own};
 use cairn_conf::{Layout, NodeConf};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::Notify;
 
-type SimOffice = Office<Host, SimSession>;
+type SimIssuer = Issuer<Host, SimSession>;
 
 /// What all machines share.
 pub struct Network {
@@ -28,7 +28,7 @@ pub struct Network {
     /// A machine, and by how many milliseconds its clock is ahead.
     pub wrong_clock: Option<(u8, i64)>,
     pub loss_percent: u64,
-    pub offices: BTreeMap<IpAddr, Weak<SimOffice>>,
+    pub issuers: BTreeMap<IpAddr, Weak<SimIssuer>>,
     pub monitors: Monitors,
 }
 
@@ -74,11 +74,11 @@ impl Host {
     ) -> Result<Certified, NodeError> {
         let silent = || NodeError::Unreachable { addr, source: io::ErrorKind::TimedOut.into() };
         let is_lost = || addr.ip() != address(self.n).first && self.network().loses();
-        let office = self.network().offices.get(&addr.ip()).and_then(Weak::upgrade);
-        let office =
-            office.filter(|office| office.node.authority.first == addr && !is_lost()).ok_or_else(silent)?;
-        let ca = key::load(&office.layout).map_err(|_| silent())?;
-        let shown = ca.issue(&pki::authority_name(), Validity::from_now(office.env.time())).unwrap();
+        let issuer = self.network().issuers.get(&addr.ip()).and_then(Weak::upgrade);
+        let issuer =
+            issuer.filter(|issuer| issuer.node.authority.first == addr && !is_lost()).ok_or_else(silent)?;
+        let ca = key::load(&issuer.layout).map_err(|_| silent())?;
+        let shown = ca.issue(&pki::authority_name(), Validity::from_now(issuer.env.time())).unwrap();
         let trusting = |cas| Identity::from_pem(cas, &shown.cert_pem, &shown.key_pem).unwrap();
         let server = trusting(ca.certificate_pem());
         let client = match who {
@@ -91,16 +91,16 @@ impl Host {
             .verify(&server, self.time())
             .map_err(|why| NodeError::Handshake { addr, source: why.into() })?;
         let member =
-            matches!(who, Who::Member(_)).then(|| server.verify(&client, office.env.time())).transpose();
+            matches!(who, Who::Member(_)).then(|| server.verify(&client, issuer.env.time())).transpose();
         let member = member.map_err(|why| NodeError::Broken { addr, source: io::Error::other(why) })?;
-        let reply = office.reply(&ca, request, member.as_ref()).await;
+        let reply = issuer.reply(&ca, request, member.as_ref()).await;
         if is_lost() { Err(silent()) } else { outcome(reply, addr) }
     }
 }
 
 impl Env for Host {
     type Monitors = SimSession;
-    type Listener = Arc<SimOffice>;
+    type Listener = Arc<SimIssuer>;
 
     fn now(&self) -> Now {
         let network = self.network();
@@ -129,11 +129,11 @@ impl Env for Host {
         layout: &Layout,
         entities: SimSession,
         wake: Arc<Notify>,
-    ) -> Result<Option<(SocketAddrs, Arc<SimOffice>)>, NodeError> {
+    ) -> Result<Option<(SocketAddrs, Arc<SimIssuer>)>, NodeError> {
         let node = NodeConf::load(layout)?.unwrap();
         let Some(at) = key::address(layout, &node) else { return Ok(None) };
-        let office = Arc::new(Office { env: self.clone(), entities, layout: layout.clone(), node, wake });
-        self.network().offices.insert(at.ip(), Arc::downgrade(&office));
-        Ok(Some((at, office)))
+        let issuer = Arc::new(Issuer { env: self.clone(), entities, layout: layout.clone(), node, wake });
+        self.network().issuers.insert(at.ip(), Arc::downgrade(&issuer));
+        Ok(Some((at, issuer)))
     }
 }

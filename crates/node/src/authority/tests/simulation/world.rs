@@ -88,7 +88,7 @@ impl World {
             time: START,
             wrong_clock: None,
             loss_percent: 0,
-            offices: BTreeMap::new(),
+            issuers: BTreeMap::new(),
             monitors,
         };
         let mut world = World {

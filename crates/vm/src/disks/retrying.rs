@@ -10,13 +10,13 @@ use tokio::time::timeout;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-pub struct Patient<D> {
+pub struct RetryingDisk<D> {
     pub device: D,
     /// Why a write waits; QEMU makes one at a time. It fails when nobody receives this any more.
     pub halt: watch::Sender<Option<Halt>>,
 }
 
-impl<D> Patient<D> {
+impl<D> RetryingDisk<D> {
     async fn repeat<F: Future<Output = Result<(), IoError>>>(
         &self,
         attempt: impl Fn() -> F,
@@ -40,7 +40,7 @@ impl<D> Patient<D> {
     }
 }
 
-impl<D: BlockDevice> BlockDevice for Patient<D> {
+impl<D: BlockDevice> BlockDevice for RetryingDisk<D> {
     fn info(&self) -> BlockInfo {
         self.device.info()
     }
@@ -77,7 +77,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_waits_for_space_until_the_disks_are_closed() {
         let (halt, shown) = watch::channel(None);
-        let disk = Patient { device: (), halt };
+        let disk = RetryingDisk { device: (), halt };
         let needs_attention =
             || async { (*shown.borrow() == Some(Halt::OutOfSpace)).then_some(()).ok_or(IoError::NoSpace) };
         disk.repeat(needs_attention).await.unwrap();

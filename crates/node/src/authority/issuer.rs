@@ -18,7 +18,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Notify;
 
 #[derive(Debug)]
-pub(crate) struct Office<V, E> {
+pub(crate) struct Issuer<V, E> {
     pub env: V,
     pub entities: E,
     pub layout: Layout,
@@ -31,7 +31,7 @@ fn unavailable(why: impl Display) -> Reply {
     Reply::Unavailable(why.to_string())
 }
 
-impl<V: Env, E: Entities> Office<V, E> {
+impl<V: Env, E: Entities> Issuer<V, E> {
     pub(super) async fn reply(&self, ca: &ClusterCa, request: &Request, member: Option<&PeerId>) -> Reply {
         match self.decide(ca, request, member).await {
             Ok(certified) => Reply::Certified(Box::new(certified)),

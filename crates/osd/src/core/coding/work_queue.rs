@@ -86,7 +86,7 @@ impl ReadErrors {
 
 /// Several passes may be under way, but only one has a task at a time, for one page.
 #[derive(Clone, Debug)]
-pub(super) struct Agenda {
+pub(super) struct WorkQueue {
     pub basis: Basis,
     /// Whether it has yet to take over from the last one.
     pub is_new: bool,
@@ -127,10 +127,10 @@ pub(super) struct Agenda {
     pub news: (BTreeMap<u16, Option<Epoch>>, Steady),
 }
 
-impl Agenda {
-    pub fn new(basis: Basis, pg: &Pg, now: Steady) -> Agenda {
+impl WorkQueue {
+    pub fn new(basis: Basis, pg: &Pg, now: Steady) -> WorkQueue {
         let first = [(!basis.sets.is_empty()).then_some(Work::Reconcile), Some(Work::Convert)];
-        Agenda {
+        WorkQueue {
             basis,
             is_new: true,
             telling: Telling::default(),
@@ -168,12 +168,12 @@ impl Agenda {
             self.basis = basis;
             return;
         }
-        let old = std::mem::replace(self, Agenda::new(basis, pg, now));
+        let old = std::mem::replace(self, WorkQueue::new(basis, pg, now));
         self.is_count_stale = old.is_count_stale || old.basis.code != self.basis.code;
         (self.counted, self.uncounted_bytes, self.lost) = (old.counted, old.uncounted_bytes, old.lost);
     }
 
-    /// Lets the next [`Agenda::follow`] begin at an earlier entry.
+    /// Lets the next [`WorkQueue::follow`] begin at an earlier entry.
     pub fn follow_from(&mut self, version: Version) {
         self.seen = self.seen.min(version);
         self.released_to = self.seen;
