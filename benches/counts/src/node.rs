@@ -56,7 +56,7 @@ impl Node {
     pub fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::PersistWrite(write) => {
-                let (change, purpose) = self.writer.plain_write(write);
+                let (change, purpose) = self.writer.fast_write(write);
                 self.writes.push_back(purpose);
                 self.engine.submit_change(0, change).expect("submit");
             }

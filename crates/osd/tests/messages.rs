@@ -192,7 +192,7 @@ proptest! {
 }
 
 #[test]
-fn a_plain_write_is_checked_like_its_general_form() {
+fn a_fast_write_is_checked_like_its_general_form() {
     use cairn_osd::core::{Durable, Inline, WriteHeader};
     let text = |bytes: &[u8]| Inline::of(bytes).unwrap();
     let (epoch, version, zero) = (Epoch(4), v(2), v(0));

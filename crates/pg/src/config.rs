@@ -206,7 +206,7 @@ pub enum Canary {
     KeepForgottenLink,
     /// Paths to other machines are never probed. The OSD does it.
     NoPathProbes,
-    /// A write on the short path leaves the cached state of its object as it was. The OSD does it.
+    /// A write on the fast path leaves the cached state of its object as it was. The OSD does it.
     StaleHandle,
     /// Backfills and changes of the acting set wait for a recovery that cannot end.
     AwaitBlockedRecovery,

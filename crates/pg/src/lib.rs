@@ -11,6 +11,7 @@ mod config;
 mod delta;
 mod effect;
 mod event;
+mod fast_path;
 mod info;
 mod interval;
 mod log;
@@ -22,7 +23,6 @@ mod order;
 mod patch;
 mod peering;
 mod piece;
-mod plain;
 mod read_lease;
 mod recount;
 mod recovery;
@@ -56,6 +56,7 @@ pub use event::{
     ClientOp, Event, ListRange, ObjectChange, OpId, OpKind, Outcome, PersistToken, ReadToken, Reservation,
     SlotKind, SlotPriority,
 };
+pub use fast_path::{Order, Stored};
 pub use info::{History, PgInfo, Tally};
 pub use interval::{CurrentInterval, Interval, OsdState, PastIntervals, PgMap};
 pub use log::{EntryKind, EntryNote, LogEntry, LogSegment, PgLog};
@@ -64,7 +65,6 @@ pub use missed::{Missed, Origin, REVERT_LEVEL};
 pub use missing::{MissingItem, MissingSet};
 pub use patch::{DirtyRange, Patch};
 pub use piece::{Piece, Progress};
-pub use plain::{Order, Stored};
 pub use recount::{ObjectSize, SizePage};
 pub use replica_reads::Confirmation;
 pub use requests::{
@@ -153,8 +153,8 @@ pub struct Pg {
     /// Actions that wait for transactions, in the order of these.
     after_persist: VecDeque<(PersistToken, After)>,
     last_report: Option<LastReport>,
-    /// Whether operations may take the short path. Each event of the general path computes it.
-    is_plain: bool,
+    /// Whether operations may take the fast path. Each event of the general path computes it.
+    allows_fast_path: bool,
     out: Vec<Effect>,
 }
 
@@ -219,7 +219,7 @@ impl Core for Pg {
             return;
         }
         std::mem::swap(&mut self.out, effects);
-        self.ops.adopt_plain_reads();
+        self.ops.adopt_fast_reads();
         match event {
             Event::Map(map) => self.on_map(map),
             Event::ActOnMap => self.on_act_on_map(),
@@ -264,7 +264,7 @@ impl Core for Pg {
             }
         }
         self.report();
-        self.is_plain = self.has_only_ops();
+        self.allows_fast_path = self.has_only_ops();
         std::mem::swap(&mut self.out, effects);
         self.assert_invariants();
     }
@@ -332,7 +332,7 @@ impl Pg {
             next_token: 0,
             after_persist: VecDeque::new(),
             last_report: None,
-            is_plain: false,
+            allows_fast_path: false,
             out: Vec::new(),
         };
         pg.disown_children();

@@ -17,15 +17,15 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Most reads that are searched without an index.
-const PLAIN_READS_MAX: usize = 32;
+const FAST_READS_MAX: usize = 32;
 
 /// Operations on all objects.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ops {
     objects: BTreeMap<ObjectKey, Queue>,
     executing: RingMap<OpId, ClientOp>,
-    /// Reads of the short path. They enter `objects` and `executing` only if an event comes before their end.
-    plain_reads: VecDeque<ClientOp>,
+    /// Reads of the fast path. They enter `objects` and `executing` only if an event comes before their end.
+    fast_reads: VecDeque<ClientOp>,
     /// Objects whose first operation may be able to run.
     ready: BTreeSet<ObjectKey>,
     /// Versions of objects for which operations wait besides the head.
@@ -94,7 +94,7 @@ impl Ops {
 
     /// Whether no other operation on its object would make a new one wait.
     pub fn is_free_for(&self, op: &ClientOp) -> bool {
-        if op.kind != OpKind::Read && self.plain_reads.iter().any(|read| read.object == op.object) {
+        if op.kind != OpKind::Read && self.fast_reads.iter().any(|read| read.object == op.object) {
             return false;
         }
         self.objects.get(&op.object).is_none_or(|queue| {
@@ -106,14 +106,14 @@ impl Ops {
     }
 
     pub fn begin_read(&mut self, op: &ClientOp) {
-        if self.plain_reads.len() == PLAIN_READS_MAX {
-            self.adopt_plain_reads();
+        if self.fast_reads.len() == FAST_READS_MAX {
+            self.adopt_fast_reads();
         }
-        self.plain_reads.push_back(op.clone());
+        self.fast_reads.push_back(op.clone());
     }
 
-    pub fn adopt_plain_reads(&mut self) {
-        while let Some(op) = self.plain_reads.pop_front() {
+    pub fn adopt_fast_reads(&mut self) {
+        while let Some(op) = self.fast_reads.pop_front() {
             self.objects.entry(op.object.clone()).or_default().reading += 1;
             self.executing.insert(op.id, op);
         }
@@ -121,11 +121,11 @@ impl Ops {
 
     /// Ends a read, unless other operations wait for its object. Returns whether it did.
     pub fn end_lone_read(&mut self, id: OpId) -> bool {
-        if self.plain_reads.pop_front_if(|op| op.id == id).is_some() {
+        if self.fast_reads.pop_front_if(|op| op.id == id).is_some() {
             return true;
         }
-        if let Some(at) = self.plain_reads.iter().position(|op| op.id == id) {
-            return self.plain_reads.remove(at).is_some();
+        if let Some(at) = self.fast_reads.iter().position(|op| op.id == id) {
+            return self.fast_reads.remove(at).is_some();
         }
         let Some(op) = self.executing.get(&id) else { return false };
         let Entry::Occupied(mut queue) = self.objects.entry(op.object.clone()) else { return false };
@@ -181,7 +181,7 @@ impl Pg {
     }
 
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.ops.waiting + self.ops.executing.len() + self.ops.plain_reads.len() + self.replication.arrivals()
+        self.ops.waiting + self.ops.executing.len() + self.ops.fast_reads.len() + self.replication.arrivals()
             >= self.config.max_ops
     }
 
@@ -242,7 +242,7 @@ impl Pg {
     }
 
     pub(crate) fn end_all_ops(&mut self, reply: &Reply) {
-        self.ops.adopt_plain_reads();
+        self.ops.adopt_fast_reads();
         let Ops { objects, executing, .. } = std::mem::take(&mut self.ops);
         let waiting = objects.into_values().flat_map(|queue| queue.waiting).map(|op| op.id);
         let under_way = self.replication.take_ops().chain(self.recovery.revert.take().map(|it| it.op()));

@@ -48,7 +48,7 @@ impl Pg {
         let old_bits =
             if self.info.split_bits == 0 { pgid.hash_bits(first_pg_num) } else { self.info.split_bits };
         let mut split = Split::default();
-        self.is_plain = false;
+        self.allows_fast_path = false;
         self.discard_partial();
         // A repeated split must begin with the same state.
         self.persist(Draft::default());

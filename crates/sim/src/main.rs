@@ -46,7 +46,7 @@ struct Args {
     /// Switches a deliberate bug on, to see in how many seeds it is found.
     #[arg(long)]
     canary: Option<Canary>,
-    /// Runs each seed with the short path on, off and at random, and compares answers, messages and disks.
+    /// Runs each seed with the fast path on, off and at random, and compares answers, messages and disks.
     #[arg(long, requires = "keep_going")]
     compare_paths: bool,
 }

@@ -6,7 +6,7 @@ use crate::shape::{Profile, Shape};
 use crate::shrink::shrink;
 use crate::timeline::Instant;
 use crate::watch::{Beat, PATIENCE, Pulse, watch};
-use crate::world::{Failure, Figures, Kind, Listener, ShortPath, World};
+use crate::world::{Failure, FastPath, Figures, Kind, Listener, World};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -47,8 +47,8 @@ fn run_watched(seed: u64, options: Options, plan: Vec<Planned>) -> Outcome {
     })
 }
 
-/// Runs a seed with the short path on, off and at random. It also fails if the runs differ. Returns the number of
-/// writes that took the short path, too.
+/// Runs a seed with the fast path on, off and at random. It also fails if the runs differ. Returns the number of
+/// writes that took the fast path, too.
 pub fn compare_paths(seed: u64, options: Options) -> (Outcome, u64) {
     let run = |path| {
         let mut world = World::new(
@@ -60,15 +60,15 @@ pub fn compare_paths(seed: u64, options: Options) -> (Outcome, u64) {
         );
         (world.run_traced(path), Outcome { failure: world.failure().cloned(), figures: world.figures() })
     };
-    let ((on, short_writes), mut outcome) = run(ShortPath::On);
-    for path in [ShortPath::Off, ShortPath::Random] {
+    let ((on, fast_writes), mut outcome) = run(FastPath::On);
+    for path in [FastPath::Off, FastPath::Random] {
         let ((other, _), _) = run(path);
         if other != on {
-            let what = format!("the short path changes the run: {on:x?} when On, {other:x?} when {path:?}");
+            let what = format!("the fast path changes the run: {on:x?} when On, {other:x?} when {path:?}");
             outcome.failure.get_or_insert(Failure { kind: Kind::Safety, at: Instant(0), what });
         }
     }
-    (outcome, short_writes)
+    (outcome, fast_writes)
 }
 
 /// The plan that is drawn from a seed.

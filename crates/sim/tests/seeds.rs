@@ -169,12 +169,12 @@ fn a_growing_cluster_serves_during_a_partial_fault() {
 }
 
 #[test]
-fn the_short_path_changes_nothing() {
-    let mut short_writes = 0;
+fn the_fast_path_changes_nothing() {
+    let mut fast_writes = 0;
     for seed in 1..=4 {
         let (outcome, writes) = sim::run::compare_paths(seed, LIGHT);
         assert_eq!(outcome.failure.map(|failure| failure.to_string()), None, "seed {seed}");
-        short_writes += writes;
+        fast_writes += writes;
     }
-    assert!(short_writes > 50, "{short_writes} writes took it");
+    assert!(fast_writes > 50, "{fast_writes} writes took it");
 }

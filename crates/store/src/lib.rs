@@ -14,6 +14,7 @@ pub mod device;
 pub mod dump;
 pub mod engine;
 mod error;
+mod fast_write;
 pub mod format;
 pub mod fsck;
 mod index;
@@ -21,7 +22,6 @@ mod key;
 pub mod keys;
 pub mod limits;
 mod pace;
-mod plain;
 mod raw;
 pub mod regions;
 mod size;
@@ -36,7 +36,7 @@ pub use engine::{
     ScrubRange, Stat, Usage,
 };
 pub use error::{DISK_FAULT, Damage, ReadError, StoreError, SubmitError, TransactionError};
-pub use plain::{Change, PlainWrite};
+pub use fast_write::{Change, FastWrite};
 pub use raw::{RawError, RawSpeed};
 pub use size::RecordSize;
 pub use store::Store;

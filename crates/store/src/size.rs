@@ -67,7 +67,7 @@ pub(crate) fn record_bytes(mutations: &[Mutation]) -> usize {
 }
 
 /// The same for the head and the journal of a plain write.
-pub(crate) fn plain_bytes(key: &[u8], head: &Head, journal: &crate::JournalChange) -> usize {
+pub(crate) fn fast_write_bytes(key: &[u8], head: &Head, journal: &crate::JournalChange) -> usize {
     PUT_HEAD + key.len() + head_bytes(head) + OTHER + journal.bytes()
 }
 

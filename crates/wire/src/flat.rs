@@ -1,4 +1,4 @@
-//! The usual values of the short path, encoded as [`crate::codec`] would, at a fifth of its instructions.
+//! The usual values of the fast path, encoded as [`crate::codec`] would, at a fifth of its instructions.
 //!
 //! Any other value, and any doubtful input, is declined with `None` and left to the codec. Debug builds compare the two
 //! on every use.

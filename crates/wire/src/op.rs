@@ -94,7 +94,7 @@ pub struct OpRequest {
 
 impl OpRequest {
     /// Returns whether the request reads only the data or the size of its object.
-    pub fn is_plain_read(&self) -> bool {
+    pub fn is_simple_read(&self) -> bool {
         self.ops
             .iter()
             .all(|op| matches!(op.kind, OpKind::Read { .. } | OpKind::SparseRead { .. } | OpKind::Stat))
@@ -108,7 +108,7 @@ pub struct OpFlags(pub u32);
 impl OpFlags {
     /// Executes the request even if the cluster or the pool is full. For operations that free space.
     pub const FULL_TRY: OpFlags = OpFlags(1);
-    /// Lets a replica answer if [`OpRequest::is_plain_read`]. Its STALE sends the client to the primary.
+    /// Lets a replica answer if [`OpRequest::is_simple_read`]. Its STALE sends the client to the primary.
     pub const REPLICA_READ: OpFlags = OpFlags(2);
     /// Lets a write wait for shards, so that it is not replicated first. OSDs without erasure coding ignore it.
     pub const BULK: OpFlags = OpFlags(4);

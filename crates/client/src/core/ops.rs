@@ -129,7 +129,7 @@ impl<C> Objecter<C> {
             ops: ops.into(),
         };
         let op = Pending {
-            route: if request.is_plain_read() { Route::Any } else { Route::Ordered },
+            route: if request.is_simple_read() { Route::Any } else { Route::Ordered },
             all_snaps: snaps.filter(|snaps| snaps.since < request.snaps.since),
             request,
             data,

@@ -286,21 +286,21 @@ impl Osd {
             return;
         }
         let (pgid, is_for_replica) =
-            (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_plain_read());
+            (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_simple_read());
         let op = self.register_as((Some(kind), known), Some(conn), request, payload, sender);
-        if !self.start_plain(pgid, &op, is_for_replica) {
+        if !self.start_fast_path(pgid, &op, is_for_replica) {
             self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
         }
     }
 
     /// Retries the requests that waited for a newer map.
     pub(super) fn retry_waiting_requests(&mut self) {
-        // The short path would begin them before the rest of the work on the map.
-        let has_short_path = std::mem::take(&mut self.has_short_path);
+        // The fast path would begin them before the rest of the work on the map.
+        let has_fast_path = std::mem::take(&mut self.has_fast_path);
         for (conn, request, payload) in std::mem::take(&mut self.clients.waiting) {
             self.client_request(conn, request, payload);
         }
-        self.has_short_path = has_short_path;
+        self.has_fast_path = has_fast_path;
     }
 
     /// Checks whether a request can be handled here and now. The error is the code and epoch to reply with.

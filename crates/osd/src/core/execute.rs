@@ -57,7 +57,7 @@ pub(super) enum Asked {
     Shelf(u64),
 }
 
-/// A view that takes memory only once it is changed. The short path never does that.
+/// A view that takes memory only once it is changed. The fast path never does that.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LazyView(Option<Box<View>>);
 
@@ -370,7 +370,7 @@ impl Osd {
     pub(super) fn data_read(&mut self, token: QueryToken, read: cairn_store::ReadData) {
         match self.store_waits.answered(token) {
             Some(Asked::Plain { op, offset, len, user_version, .. })
-                if self.end_plain_read(op, (offset, len), user_version, &read).is_some() => {}
+                if self.end_fast_read(op, (offset, len), user_version, &read).is_some() => {}
             asked => self.take_answer(asked, QueryAnswer::Reads(smallvec![ReadResult::Data(read)])),
         }
         self.settle();

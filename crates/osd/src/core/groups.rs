@@ -443,7 +443,7 @@ impl Osd {
         self.store_waits.persisted(self.now.steady.0);
         let Some(group) = self.groups.get_mut(&pgid) else { return };
         let ready = group.persisted(token);
-        if ready.is_empty() && self.end_plain_write(pgid, token).is_some() {
+        if ready.is_empty() && self.end_fast_write(pgid, token).is_some() {
             return self.settle();
         }
         self.tell(pgid, PgEvent::Persisted(token));
@@ -462,7 +462,7 @@ impl Osd {
             return;
         };
         for &Durable { pgid, epoch, version } in writes {
-            if self.confirm_plain_reply(from, pgid, epoch, version).is_some() {
+            if self.confirm_fast_reply(from, pgid, epoch, version).is_some() {
                 continue;
             }
             let message = Message { epoch, body: Body::RepOpReply { version } };

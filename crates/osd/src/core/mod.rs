@@ -206,7 +206,7 @@ pub struct Osd {
     read_errors: report::ReadErrors,
 
     counters: OsdCounters,
-    has_short_path: bool,
+    has_fast_path: bool,
     path_counts: PathCounts,
     report_at: Option<Steady>,
     out: Vec<Effect>,
@@ -325,7 +325,7 @@ impl Osd {
             damaged_objects: 0,
             read_errors: Default::default(),
             counters: OsdCounters::default(),
-            has_short_path: true,
+            has_fast_path: true,
             path_counts: PathCounts::default(),
             report_at: Some(now.steady.plus_ms(config.report_interval_ms)),
             out: Vec::new(),
@@ -406,7 +406,7 @@ impl Osd {
                 if let Some(from) =
                     self.peers.receive_numbered(self.now.steady, conn, numbered, may_come, &mut self.out)
                 {
-                    self.replicate_plain_write(from, &header, data, coded, numbered.2);
+                    self.replicate_fast_write(from, &header, data, coded, numbered.2);
                 }
             }
             Event::Peer { conn, message: PeerMessage::Durable { seq, writes } } => {

@@ -110,7 +110,7 @@ impl Disk {
                 .read(token.0, ReadRequest { pg, object: object.clone(), offset, len, bypass_cache: false });
         }
         let (store, inbox, answering) = (self.store.handle(), self.inbox.clone(), Answering::new(pg, query));
-        match answering.plain_reads() {
+        match answering.fast_reads() {
             Some((reads, reading)) => read(store, reads, reading, token, inbox),
             None => step(store, answering, token, inbox),
         }

@@ -181,13 +181,13 @@ impl Driver {
         let conns = std::mem::take(&mut self.shared.inner.lock().conns);
         conns.values().for_each(|outlet| outlet.connection.close(cairn_wire::GoodbyeReason::Shutdown));
         let mut inner = self.shared.inner.lock();
-        let crate::core::PathCounts { reads, short_reads, writes, short_writes, declined_writes } =
+        let crate::core::PathCounts { reads, short_reads, writes, fast_writes, declined_writes } =
             inner.osd.path_counts();
         tracing::info!(
             reads,
             short_reads,
             writes,
-            short_writes,
+            fast_writes,
             ?declined_writes,
             "operations since the start"
         );
@@ -399,7 +399,7 @@ impl Shared {
         let Some(disk) = &mut inner.disk else { return };
         match effect {
             Effect::PersistWrite(write) => {
-                let write = disk.writer.plain_write(write);
+                let write = disk.writer.fast_write(write);
                 disk.commit_change(write);
             }
             Effect::Persist { pgid, txn, .. } => match disk.writer.group(pgid, &txn) {

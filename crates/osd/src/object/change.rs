@@ -206,15 +206,15 @@ pub fn removal() -> Blob {
     change.finish(true, None)
 }
 
-/// Length of the description of [`plain_write`]: the header and two steps.
-pub(crate) const PLAIN_WRITE_LEN: usize = HEADER_LEN + 13 + (7 + INFO_XATTR.len() + super::Info::ENCODED_LEN);
+/// Length of the description of [`fast_write`]: the header and two steps.
+pub(crate) const FAST_WRITE_LEN: usize = HEADER_LEN + 13 + (7 + INFO_XATTR.len() + super::Info::ENCODED_LEN);
 
 /// Change that writes one range and sets the object's info.
-pub(crate) fn plain_write(offset: u64, data: Segment, info: &super::Info, coded: Option<&Coded>) -> Blob {
+pub(crate) fn fast_write(offset: u64, data: Segment, info: &super::Info, coded: Option<&Coded>) -> Blob {
     let mut change = Builder::new();
     change.write(offset, data);
     change.set_xattr("", INFO_XATTR, &info.encode_with(coded));
-    debug_assert_eq!(change.len(), PLAIN_WRITE_LEN + coded.map_or(0, Coded::encoded_len));
+    debug_assert_eq!(change.len(), FAST_WRITE_LEN + coded.map_or(0, Coded::encoded_len));
     change.finish(false, None)
 }
 

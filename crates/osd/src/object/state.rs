@@ -447,7 +447,7 @@ impl ObjectState {
 
     /// Approximate memory use, bytes, for the limit of caches.
     pub fn memory_bytes(&self) -> usize {
-        // The usual size, since the short path must not change the sum.
+        // The usual size, since the fast path must not change the sum.
         let coded = if self.coded.is_some() { 384 } else { 0 };
         size_of::<ObjectState>()
             + self.xattrs_len

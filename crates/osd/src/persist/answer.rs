@@ -134,7 +134,7 @@ impl Answering {
     }
 
     /// Reads that answer a query if it asks only for data. All other queries need [`Answering::step`].
-    pub fn plain_reads(&self) -> Option<(Vec<ReadRequest>, Reading)> {
+    pub fn fast_reads(&self) -> Option<(Vec<ReadRequest>, Reading)> {
         let State::Reads { object, needed } = &self.state else { return None };
         let pg = self.pgid;
         let read = |need: &ReadNeeded| match need {

@@ -12,7 +12,7 @@ use cairn_pg::{
     KeptRequest, LogChange, LogEntry, MissingItem, MissingSet, ObjectKey, PastIntervals, PersistedPg, PgInfo,
     PgLog, PgTransaction, RequestMemory, StoreChange, Version,
 };
-use cairn_store::PlainWrite;
+use cairn_store::FastWrite;
 use cairn_store::{Edit, Engine, JournalChange, Op, ReadError, Transaction};
 use cairn_types::{Epoch, ObjectId, PgId, SnapId};
 use cairn_wire::Arena;
@@ -212,14 +212,14 @@ impl GroupWriter {
     }
 
     /// As [`GroupWriter::transaction`], for a plain write. The group is active, so it is stored already.
-    pub(super) fn plain_write(&mut self, write: LoggedWrite, arena: &mut Arena<8192>) -> PlainWrite {
+    pub(super) fn fast_write(&mut self, write: LoggedWrite, arena: &mut Arena<8192>) -> FastWrite {
         let LoggedWrite { pg_info, entry, offset, data, info, coded, .. } = write;
         let general = || journal_values(&pg_info, std::slice::from_ref(&entry));
         let (header, entries) = flat_journal_values(&pg_info, &entry, arena).unwrap_or_else(general);
         debug_assert_eq!((header.clone(), entries.clone()), general());
         let at = self.end();
         self.entries.push_back(entry.version);
-        PlainWrite {
+        FastWrite {
             pg: self.pgid,
             object: entry.object,
             offset,

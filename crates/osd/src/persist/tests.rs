@@ -387,7 +387,7 @@ fn what_an_object_that_is_gone_has_is_not_answered_as_nothing() {
     // Data is read by a separate request.
     let query =
         Query::Reads { object: object(1), needed: vec![ReadNeeded::Data { offset: 0, len: 10 }].into() };
-    let (requests, reading) = Answering::new(PG, query).plain_reads().unwrap();
+    let (requests, reading) = Answering::new(PG, query).fast_reads().unwrap();
     let (sender, answer) = channel();
     let request = requests.into_iter().next().unwrap();
     store.read(request, move |got| sender.send(got).unwrap()).unwrap();

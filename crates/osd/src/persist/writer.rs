@@ -52,10 +52,10 @@ impl Writer {
     }
 
     /// Transaction of a plain write.
-    pub fn plain_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
+    pub fn fast_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
         let (pgid, token) = (write.pg_info.pgid, write.token);
         let writer = self.groups.entry(pgid).or_insert_with(|| GroupWriter::new(pgid));
-        (Change::Plain(writer.plain_write(write, &mut self.arena)), Purpose::Group(pgid, token))
+        (Change::Plain(writer.fast_write(write, &mut self.arena)), Purpose::Group(pgid, token))
     }
 
     /// Replaces the superblock.

@@ -5,6 +5,7 @@
 
 mod ceph;
 mod deltas;
+mod fast_path;
 mod hostile;
 mod links;
 mod local_reads;
@@ -14,7 +15,6 @@ mod pace;
 mod refill;
 mod reserve;
 mod scrub;
-mod short_path;
 mod slots;
 mod snapshots;
 mod storm;

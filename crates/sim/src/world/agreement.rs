@@ -1,4 +1,4 @@
-//! The short path must change nothing that a client, a replica or a disk can see.
+//! The fast path must change nothing that a client, a replica or a disk can see.
 
 use super::World;
 use cairn_core::kit::Rng;
@@ -7,9 +7,9 @@ use cairn_osd::message::{reply_frame, to_frame};
 use cairn_wire::Lane;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// When OSDs may take the short path.
+/// When OSDs may take the fast path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ShortPath {
+pub enum FastPath {
     /// Always, as in the daemon.
     On,
     /// Never.
@@ -18,7 +18,7 @@ pub enum ShortPath {
     Random,
 }
 
-/// Digests of a run. They must not depend on the [`ShortPath`].
+/// Digests of a run. They must not depend on the [`FastPath`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Trace {
     /// Of the times of all events and effects.
@@ -30,21 +30,21 @@ pub struct Trace {
 }
 
 pub(super) struct Agreement {
-    path: ShortPath,
+    path: FastPath,
     rng: Rng,
     messages: Option<DefaultHasher>,
-    short_writes: u64,
+    fast_writes: u64,
 }
 
 impl Agreement {
     pub fn new(seed: u64) -> Agreement {
-        let path = [ShortPath::On, ShortPath::On, ShortPath::Random, ShortPath::Off][seed as usize % 4];
-        Agreement { path, rng: Rng::fork(seed, "short path"), messages: None, short_writes: 0 }
+        let path = [FastPath::On, FastPath::On, FastPath::Random, FastPath::Off][seed as usize % 4];
+        Agreement { path, rng: Rng::fork(seed, "short path"), messages: None, fast_writes: 0 }
     }
 
-    /// Whether the next event may take the short path.
+    /// Whether the next event may take the fast path.
     pub fn draw(&mut self) -> bool {
-        self.path == ShortPath::On || self.path == ShortPath::Random && self.rng.permille(500)
+        self.path == FastPath::On || self.path == FastPath::Random && self.rng.permille(500)
     }
 
     pub fn see(&mut self, effect: &Effect) {
@@ -59,7 +59,7 @@ impl Agreement {
                 })
             }
             Effect::Send { message, .. } => to_frame(message.clone()),
-            Effect::PersistWrite(_) => return self.short_writes += 1,
+            Effect::PersistWrite(_) => return self.fast_writes += 1,
             _ => return,
         };
         frame.map(|frame| frame.to_bytes(Lane::Client, 0)).ok().hash(hasher);
@@ -67,13 +67,13 @@ impl Agreement {
 }
 
 impl World {
-    /// Runs with this use of the short path. Returns the digests, and the number of writes that took it.
-    pub fn run_traced(&mut self, path: ShortPath) -> (Trace, u64) {
+    /// Runs with this use of the fast path. Returns the digests, and the number of writes that took it.
+    pub fn run_traced(&mut self, path: FastPath) -> (Trace, u64) {
         (self.agreement.path, self.agreement.messages) = (path, Some(DefaultHasher::new()));
         self.run();
         let mut disks = DefaultHasher::new();
         self.osds.values().for_each(|node| node.disk.hash_content(&mut disks));
         let messages = self.agreement.messages.take().unwrap_or_default().finish();
-        (Trace { times: self.log.digest(), messages, disks: disks.finish() }, self.agreement.short_writes)
+        (Trace { times: self.log.digest(), messages, disks: disks.finish() }, self.agreement.fast_writes)
     }
 }

@@ -47,7 +47,7 @@ mod shard_tests;
 mod shards;
 mod verifier;
 
-pub use agreement::{ShortPath, Trace};
+pub use agreement::{FastPath, Trace};
 
 use crate::canary::Canary;
 use crate::check::{Checks, Wait};

@@ -315,7 +315,7 @@ impl World {
         let Some(core) = &mut node.core else { return };
         self.log.say(at, Some(Proc::Osd(osd)), || format!("{event:?}"));
         let mut effects = Vec::new();
-        core.set_short_path(self.agreement.draw());
+        core.set_fast_path(self.agreement.draw());
         core.handle(now, event, &mut effects);
         node.events += 1;
         if node.events.is_multiple_of(CHECK_EVERY) {
@@ -377,7 +377,7 @@ impl World {
         }
         match effect {
             Effect::PersistWrite(write) => {
-                let write = node.disk.writer.plain_write(write);
+                let write = node.disk.writer.fast_write(write);
                 node.disk.commit_change(write);
                 self.wake_store(osd);
             }

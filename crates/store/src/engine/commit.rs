@@ -4,12 +4,12 @@ use super::{Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
 use crate::error::{StoreError, TransactionError};
+use crate::fast_write::{Change, FastWrite};
 use crate::format::codec::Put;
 use crate::format::features::Features;
 use crate::format::mutation::Mutation;
 use crate::format::record::HEADER_BYTES;
 use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, RECORD_BYTES_MAX, REPLAY_BYTES_MAX, record_bytes_max};
-use crate::plain::{Change, PlainWrite};
 use crate::state::{Misfit, Plan, PlanError};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -173,7 +173,7 @@ impl<D: Device> Engine<D> {
             }
             let most = self.body_bytes_max();
             if let Change::Plain(write) = &self.queue[0].change
-                && let Some(plan) = self.state.plan_plain(write, most)
+                && let Some(plan) = self.state.plan_fast_write(write, most)
             {
                 if self.stage(plan) {
                     continue;
@@ -317,7 +317,7 @@ impl<D: Device> Engine<D> {
     fn apply(
         &mut self,
         mutations: &[Mutation],
-        plain: Option<(&Plan, &PlainWrite)>,
+        plain: Option<(&Plan, &FastWrite)>,
         encoded_bytes: usize,
     ) -> Result<Body, StoreError> {
         let seq = self.last_seq + 1;
@@ -334,7 +334,7 @@ impl<D: Device> Engine<D> {
             self.state.apply(mutation, seq).map_err(failed)?;
         }
         if let Some((plan, write)) = plain {
-            self.state.finish_plain(plan, write, &mut body.encoded).map_err(failed)?;
+            self.state.finish_fast_write(plan, write, &mut body.encoded).map_err(failed)?;
         }
         self.last_seq = seq;
         Ok(body.finish())

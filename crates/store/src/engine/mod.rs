@@ -24,11 +24,11 @@ mod commit;
 mod defrag;
 mod discard;
 mod eviction;
+mod fast_read;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod log;
 pub(crate) mod open;
-mod plain_read;
 mod query;
 mod read;
 mod reshape;
@@ -56,10 +56,10 @@ use crate::device::crypt::Crypt;
 use crate::device::fetch::Fetch;
 use crate::device::{BufferPool, Completion, Device, Io, Wait};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
+use crate::fast_write::Change;
 use crate::format::superblock::Superblock;
 use crate::limits::{BLOCK_BYTES, CHECKPOINT_ENTRIES, QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
 use crate::pace::TURN_EVERY;
-use crate::plain::Change;
 use crate::state::State;
 use crate::txn::Transaction;
 use bytes::Bytes;
@@ -111,7 +111,7 @@ enum Purpose {
     /// Flush of a record and the data that was written with it.
     RecordFlush,
     WriteBack(crate::state::pending::Run),
-    PlainRead(usize),
+    FastRead(usize),
     Reload,
     CheckpointFlush,
     Read {
@@ -467,9 +467,9 @@ impl<D: Device> Engine<D> {
                     self.recorded();
                 }
             }
-            Purpose::PlainRead(read) => match result {
-                Ok(()) => self.end_plain_read(read, buf.expect("a read returns its buffer")),
-                Err(error) => self.fail_plain_read(read, error),
+            Purpose::FastRead(read) => match result {
+                Ok(()) => self.end_fast_read(read, buf.expect("a read returns its buffer")),
+                Err(error) => self.fail_fast_read(read, error),
             },
             Purpose::WriteBack(due) => {
                 self.writebacks -= 1;

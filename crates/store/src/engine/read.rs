@@ -56,7 +56,7 @@ pub struct Reads {
     /// Reads that wait for a transaction to become durable, or for a page of the index.
     waiting: Vec<u64>,
     next: u64,
-    pub(super) plain: slab::Slab<super::plain_read::PlainRead>,
+    pub(super) plain: slab::Slab<super::fast_read::FastRead>,
 }
 
 #[derive(Debug)]
@@ -151,7 +151,7 @@ impl<D: Device> Engine<D> {
         if self.reads.len() >= crate::limits::QUEUE_TRANSACTIONS_MAX {
             return Err(SubmitError::Busy);
         }
-        if let Err(request) = self.start_plain_read(token, request) {
+        if let Err(request) = self.start_fast_read(token, request) {
             self.start_general_read(token, request);
         }
         Ok(())

@@ -6,6 +6,7 @@ use super::State;
 use super::spans::is_key_of;
 use crate::alloc::Run;
 use crate::error::{StoreError, TransactionError};
+use crate::fast_write::FastWrite;
 use crate::format::mutation::Mutation;
 use crate::format::span::Span;
 use crate::format::values::{Head, Shard, ShardKey};
@@ -14,7 +15,6 @@ use crate::limits::{
     BLOCK_BYTES, DIRECT_BYTES_MIN, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX,
     OMAP_KEY_BYTES_MAX, OMAP_VALUE_BYTES_MAX, SHARD_COPY_BYTES, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
 };
-use crate::plain::PlainWrite;
 use crate::size::{head_bytes, record_bytes};
 use crate::txn::{Edit, JournalChange, Op, Transaction};
 use bytes::Bytes;
@@ -138,7 +138,7 @@ impl State {
     pub(super) fn plan_blocks(
         &mut self,
         head: &Head,
-        write: &PlainWrite,
+        write: &FastWrite,
         record_bytes_max: usize,
     ) -> Result<Plan, PlanError> {
         self.plan_with(record_bytes_max, |mut planner| {

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// The first condition of the short path that a write does not meet.
+/// The first condition of the fast path that a write does not meet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Declined {
-    /// The short path is off, or earlier events wait, which the write must not overtake.
+    /// The fast path is off, or earlier events wait, which the write must not overtake.
     Off,
     /// The object's state would have to be read from the store first.
     NotCached,

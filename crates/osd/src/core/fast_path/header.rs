@@ -2,7 +2,7 @@
 
 use crate::core::Amount;
 use crate::core::space::credit::Price;
-use crate::object::{Info, PLAIN_WRITE_LEN, plain_write};
+use crate::object::{FAST_WRITE_LEN, Info, fast_write};
 use bytes::Bytes;
 use cairn_coding::Coded;
 use cairn_pg::{
@@ -76,7 +76,7 @@ impl WriteHeader {
             0
         };
         Price {
-            counted: Amount::of_write(PLAIN_WRITE_LEN + coded.map_or(0, Coded::encoded_len), data, entry_len),
+            counted: Amount::of_write(FAST_WRITE_LEN + coded.map_or(0, Coded::encoded_len), data, entry_len),
             surcharge: Amount { data: 0, index: copies },
         }
     }
@@ -123,7 +123,7 @@ impl WriteHeader {
     pub fn to_message(&self, data: Segment, coded: Option<&Coded>) -> Message {
         let Order { epoch, follows, trim_to, committed_to, .. } = self.order;
         let entries = vec![self.entry(self.object(), Bytes::copy_from_slice(&self.result), &data)];
-        let payload = Some(plain_write(self.offset, data, &self.info, coded));
+        let payload = Some(fast_write(self.offset, data, &self.info, coded));
         Message { epoch, body: Body::RepOp { follows, entries, payload, trim_to, committed_to } }
     }
 }
@@ -153,7 +153,7 @@ impl From<LoggedWrite> for PgTransaction {
         PgTransaction {
             token,
             objects: vec![StoreChange::Apply {
-                payload: plain_write(offset, data, &info, coded.as_deref()),
+                payload: fast_write(offset, data, &info, coded.as_deref()),
                 objects,
             }],
             log: LogChange { append: vec![entry], ..LogChange::default() },

@@ -1,4 +1,4 @@
-//! The short path: a read or a write of an existing object whose state is cached, in a plain group (`docs/internals/write.md`).
+//! The fast path: a read or a write of an existing object whose state is cached, in a plain group (`docs/internals/write.md`).
 //!
 //! It has the same effects as the general path, in the same order, and the simulator compares them. Each step may
 //! decline. The general path then goes on from there, and it alone reports errors.
@@ -21,48 +21,48 @@ use cairn_types::PgId;
 pub struct PathCounts {
     /// All reads.
     pub reads: u64,
-    /// Reads that began on the short path.
+    /// Reads that began on the fast path.
     pub short_reads: u64,
     /// All writes.
     pub writes: u64,
-    /// Writes that began on the short path.
-    pub short_writes: u64,
+    /// Writes that began on the fast path.
+    pub fast_writes: u64,
     /// Why the other writes did not.
     pub declined_writes: DeclinedCounts,
 }
 
 impl Osd {
-    /// Turns the short path on or off, at any time. It is on at first.
-    pub fn set_short_path(&mut self, is_on: bool) {
-        self.has_short_path = is_on;
+    /// Turns the fast path on or off, at any time. It is on at first.
+    pub fn set_fast_path(&mut self, is_on: bool) {
+        self.has_fast_path = is_on;
     }
 
-    /// How many operations have taken the short path.
+    /// How many operations have taken the fast path.
     pub fn path_counts(&self) -> PathCounts {
         self.path_counts
     }
 
     /// Earlier events must not be overtaken.
-    fn may_take_short_path(&self) -> bool {
-        self.has_short_path && self.todo.is_empty()
+    fn may_take_fast_path(&self) -> bool {
+        self.has_fast_path && self.todo.is_empty()
     }
 
     /// Starts an operation that was just registered, if it is plain. Returns whether it has.
-    pub(super) fn start_plain(&mut self, pgid: PgId, op: &ClientOp, is_for_replica: bool) -> bool {
+    pub(super) fn start_fast_path(&mut self, pgid: PgId, op: &ClientOp, is_for_replica: bool) -> bool {
         use cairn_wire::op::OpKind::{Read, SparseRead, Write, WriteFull};
 
         match self.ops.get(&op.id).and_then(|op| op.request.ops.last()).map(|last| &last.kind) {
             Some(Read { .. } | SparseRead { .. }) => {
-                let has_started = self.start_plain_read(pgid, op, is_for_replica).is_some();
+                let has_started = self.start_fast_read(pgid, op, is_for_replica).is_some();
                 self.path_counts.reads += 1;
                 self.path_counts.short_reads += u64::from(has_started);
                 has_started
             }
             Some(Write { .. } | WriteFull { .. }) => {
-                let started = self.start_plain_write(pgid, op);
+                let started = self.start_fast_write(pgid, op);
                 self.path_counts.writes += 1;
                 match started {
-                    Ok(()) => self.path_counts.short_writes += 1,
+                    Ok(()) => self.path_counts.fast_writes += 1,
                     Err(reason) => self.path_counts.declined_writes.add(reason),
                 }
                 started.is_ok()

@@ -25,17 +25,17 @@ fn range(op: &Op, state: &ObjectState) -> Option<(u64, u64)> {
 }
 
 impl Osd {
-    pub(super) fn start_plain_read(
+    pub(super) fn start_fast_read(
         &mut self,
         pgid: PgId,
         ordered: &ClientOp,
         is_for_replica: bool,
     ) -> Option<()> {
-        self.may_take_short_path().then_some(())?;
+        self.may_take_fast_path().then_some(())?;
         let (op, group) = (self.ops.get(&ordered.id)?, self.groups.get_mut(&pgid)?);
         let state = self.cache.get(pgid, &op.object)?;
         let (offset, len) = range(op, state)?;
-        if group.is_unstable(&op.object) || !group.pg.begin_plain_read(self.now, ordered, is_for_replica) {
+        if group.is_unstable(&op.object) || !group.pg.begin_fast_read(self.now, ordered, is_for_replica) {
             return None;
         }
         let needed = smallvec![ReadNeeded::Data { offset, len }];
@@ -53,21 +53,21 @@ impl Osd {
     }
 
     /// Answers a plain read that has got whole blocks from the store.
-    pub(in crate::core) fn end_plain_read(
+    pub(in crate::core) fn end_fast_read(
         &mut self,
         id: OpId,
         (offset, len): (u64, u64),
         user_version: u64,
         read: &ReadData,
     ) -> Option<()> {
-        (self.may_take_short_path()
+        (self.may_take_fast_path()
             && offset.is_multiple_of(BLOCK_LEN as u64)
             && read.data.len() as u64 == len)
             .then_some(())?;
         let op = self.ops.get(&id).filter(|op| !op.follows_refused)?;
         let (pgid, data) = (op.pgid, Segment::of_blocks(read.data.clone(), &read.checksums)?.into());
         if op.sender.is_blocklisted(self.maps.current()?)
-            || !self.groups.get_mut(&pgid)?.pg.end_plain_read(self.now, id)
+            || !self.groups.get_mut(&pgid)?.pg.end_fast_read(self.now, id)
         {
             return None;
         }

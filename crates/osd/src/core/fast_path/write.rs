@@ -98,27 +98,27 @@ fn coded_after(before: &Coded, offset: u64, data: &Segment) -> Option<Arc<Coded>
 
 impl Osd {
     /// On the primary: starts a write, or leaves everything as it is.
-    pub(super) fn start_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<(), Declined> {
-        let write = self.prepare_plain_write(pgid, ordered)?;
+    pub(super) fn start_fast_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<(), Declined> {
+        let write = self.prepare_fast_write(pgid, ordered)?;
         let price = write.header.price(&write.data, write.coded.as_deref());
-        if !self.has_room_for_plain_write(pgid, price) {
+        if !self.has_room_for_fast_write(pgid, price) {
             return Err(Declined::NoRoom);
         }
-        self.submit_plain_write(ordered.id, write, price);
+        self.submit_fast_write(ordered.id, write, price);
         Ok(())
     }
 
     /// Orders and executes a write.
     #[inline]
-    fn prepare_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<Prepared, Declined> {
-        if !self.may_take_short_path() {
+    fn prepare_fast_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<Prepared, Declined> {
+        if !self.may_take_fast_path() {
             return Err(Declined::Off);
         }
         let (op, group) =
             self.ops.get(&ordered.id).zip(self.groups.get_mut(&pgid)).ok_or(Declined::NotNext)?;
         let state = self.cache.get(pgid, &op.object).ok_or(Declined::NotCached)?;
         let order =
-            group.pg.order_plain_write(self.now, ordered, state.stored_version()).ok_or(Declined::NotNext)?;
+            group.pg.order_fast_write(self.now, ordered, state.stored_version()).ok_or(Declined::NotNext)?;
         let (offset, data) = range(op, state)?;
         let (info, remembered) = execute(op, state, order.version.version)?;
         let coded = match state.coded() {
@@ -147,7 +147,7 @@ impl Osd {
     }
 
     #[inline]
-    fn has_room_for_plain_write(&mut self, pgid: PgId, price: Price) -> bool {
+    fn has_room_for_fast_write(&mut self, pgid: PgId, price: Price) -> bool {
         let Some((map, group)) = self.maps.current().zip(self.groups.get(&pgid)) else { return false };
         let (takes, before) = (price.counted.plus(price.surcharge), self.admission.reserved);
         let fits_beside =
@@ -160,14 +160,14 @@ impl Osd {
 
     /// Logs a write, sends it to the replicas, and hands it to the store.
     #[inline]
-    fn submit_plain_write(&mut self, id: OpId, write: Prepared, price: Price) {
+    fn submit_fast_write(&mut self, id: OpId, write: Prepared, price: Price) {
         const PREPARED: &str = "the write has just been prepared with it";
         let Prepared { header, data, coded, remembered, result } = write;
         let (map, op) = (self.maps.current().expect(PREPARED), self.ops.get_mut(&id).expect(PREPARED));
         let group = self.groups.get_mut(&header.pgid).expect(PREPARED);
         let mut entry = header.entry(op.object.clone(), result, &data);
         group.pg.fit_to_level(&mut entry);
-        let token = group.pg.log_plain_write(id, &entry);
+        let token = group.pg.log_fast_write(id, &entry);
         for osd in group.pg.replicas() {
             let message = PeerMessage::Write { seq: 0, header, data: data.clone(), coded: coded.clone() };
             self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
@@ -180,11 +180,11 @@ impl Osd {
             state.coded.clone_from(&coded);
         }
         op.answer = Some(Answer { remembered, data: Payload::none() });
-        self.store_plain_write(&header, (data, coded, price), entry, token);
+        self.store_fast_write(&header, (data, coded, price), entry, token);
     }
 
     /// On a replica: stores a write of the primary.
-    pub(in crate::core) fn replicate_plain_write(
+    pub(in crate::core) fn replicate_fast_write(
         &mut self,
         from: OsdId,
         header: &WriteHeader,
@@ -196,7 +196,7 @@ impl Osd {
             Some((entry, token)) => {
                 self.heard_of_client();
                 self.cache.remove(header.pgid, &entry.object);
-                self.store_plain_write(header, (data, coded, price), entry, token);
+                self.store_fast_write(header, (data, coded, price), entry, token);
             }
             None => self.deliver(Incoming {
                 from,
@@ -212,11 +212,11 @@ impl Osd {
         header: &WriteHeader,
         data: &Segment,
     ) -> Option<(LogEntry, PersistToken)> {
-        (self.may_take_short_path() && self.is_up()).then_some(())?;
+        (self.may_take_fast_path() && self.is_up()).then_some(())?;
         let (group, order) = (self.groups.get_mut(&header.pgid)?, &header.order);
         let known = group.pg.log().get(order.prior_version).map(|entry| &entry.object);
         let object = known.filter(|object| header.names(object)).cloned().unwrap_or_else(|| header.object());
-        group.pg.accepts_plain_write(self.now, from, order, &object).then_some(())?;
+        group.pg.accepts_fast_write(self.now, from, order, &object).then_some(())?;
         let result = group.results.copy(&header.result);
         let mut entry = header.entry(object, result, data);
         group.pg.fit_to_level(&mut entry);
@@ -224,7 +224,7 @@ impl Osd {
         Some((entry, token))
     }
 
-    fn store_plain_write(
+    fn store_fast_write(
         &mut self,
         header: &WriteHeader,
         (data, coded, price): (Segment, Option<Arc<Coded>>, Price),
@@ -241,9 +241,9 @@ impl Osd {
     }
 
     /// On each copy: goes on with a write that the store has made durable.
-    pub(in crate::core) fn end_plain_write(&mut self, pgid: PgId, token: PersistToken) -> Option<()> {
-        (self.may_take_short_path() && !self.trims.has_turn(pgid)).then_some(())?;
-        match self.groups.get_mut(&pgid)?.pg.end_plain_write(self.now, token)? {
+    pub(in crate::core) fn end_fast_write(&mut self, pgid: PgId, token: PersistToken) -> Option<()> {
+        (self.may_take_fast_path() && !self.trims.has_turn(pgid)).then_some(())?;
+        match self.groups.get_mut(&pgid)?.pg.end_fast_write(self.now, token)? {
             Stored::Reply(to, epoch, version) => {
                 self.peers.note_durable(to, Durable { pgid, epoch, version })
             }
@@ -253,23 +253,23 @@ impl Osd {
     }
 
     /// On the primary: takes the reply of a replica.
-    pub(in crate::core) fn confirm_plain_reply(
+    pub(in crate::core) fn confirm_fast_reply(
         &mut self,
         from: OsdId,
         pgid: PgId,
         epoch: Epoch,
         version: Version,
     ) -> Option<()> {
-        let is_plain = self.has_short_path
+        let is_plain = self.has_fast_path
             && self.is_up()
-            && self.groups.get_mut(&pgid)?.pg.accepts_plain_reply(self.now, epoch);
+            && self.groups.get_mut(&pgid)?.pg.accepts_fast_reply(self.now, epoch);
         is_plain.then(|| self.confirm(from, pgid, version))
     }
 
     /// Answers the writes for which this copy was the last.
     fn confirm(&mut self, copy: OsdId, pgid: PgId, version: Version) {
         let group = self.groups.get_mut(&pgid).expect("it has just been asked");
-        if group.pg.confirm_plain_writes(copy, version, &mut self.group_effects) {
+        if group.pg.confirm_fast_writes(copy, version, &mut self.group_effects) {
             group.reschedule(&mut self.group_wakeups);
         }
         if !self.group_effects.is_empty() {

@@ -153,7 +153,7 @@ fn a_change_of_a_part_of_an_unreadable_block_loses_nothing() {
     ] {
         merges_only_intact_blocks(shape_of(3), |world| {
             replicate(world)?.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
-            // The next write finds the object in the cache, as the short path needs it.
+            // The next write finds the object in the cache, as the fast path needs it.
             world.write(0, 64 << 10, 4)?;
             let (op, data) = (op.clone(), vec![7; len].into());
             world.submit_verified(Operation { object: 0, snap: SnapId::HEAD, op, data, is_bulk: false });

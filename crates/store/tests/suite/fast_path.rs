@@ -1,4 +1,4 @@
-//! The short paths for reads and writes, and the single flush of a large write.
+//! The fast paths for reads and writes, and the single flush of a large write.
 
 use crate::model::{object, pg};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use cairn_store::device::sim::{
 use cairn_store::device::{Wait, Waker};
 use cairn_store::engine::runner::Inline;
 use cairn_store::{
-    Change, CreateOptions, Edit, Engine, Event, JournalChange, LocalStore, Op, OpenOptions, PlainWrite,
+    Change, CreateOptions, Edit, Engine, Event, FastWrite, JournalChange, LocalStore, Op, OpenOptions,
     ReadError, ReadRequest, Transaction,
 };
 use cairn_types::Level;
@@ -94,7 +94,7 @@ impl Rig {
 }
 
 /// The device after a random history whose writes are submitted in the given form.
-fn history(seed: u64, form: fn(PlainWrite) -> Change) -> Vec<u8> {
+fn history(seed: u64, form: fn(FastWrite) -> Change) -> Vec<u8> {
     let (mut rig, mut rng) = (Rig::new([Level(2), Level(3)][seed as usize % 2]), SplitMix64::new(seed));
     for at in 0..400 {
         let (offset, len) = match (rng.below(300) * BLOCK as u64, rng.below(10)) {
@@ -105,7 +105,7 @@ fn history(seed: u64, form: fn(PlainWrite) -> Change) -> Vec<u8> {
         let (data, value) =
             (Bytes::from(vec![at as u8; len]), Bytes::from(vec![at as u8; 8 + at as usize / 100]));
         let is_whole = (offset as usize | len).is_multiple_of(BLOCK);
-        let write = PlainWrite {
+        let write = FastWrite {
             pg: pg(0),
             object: object(["a", "b"][rng.below(2) as usize]),
             offset,
@@ -138,7 +138,7 @@ fn history(seed: u64, form: fn(PlainWrite) -> Change) -> Vec<u8> {
 }
 
 #[test]
-fn a_plain_write_stores_the_same_bytes_as_its_transaction() {
+fn a_fast_write_stores_the_same_bytes_as_its_transaction() {
     for seed in 0..4 {
         let general = history(seed, |write| Change::General(write.to_transaction()));
         assert!(history(seed, Change::Plain) == general, "seed {seed}");

@@ -1,21 +1,21 @@
-//! The state's part of the short path for writes. Head and shard are changed where they are cached.
+//! The state's part of the fast path for writes. Head and shard are changed where they are cached.
 
 use super::plan::Plan;
 use super::{Misfit, State, shard_of};
 use crate::device::fetch;
+use crate::fast_write::FastWrite;
 use crate::format::mutation::{Mutation, put_head, put_journal};
 use crate::format::values::Slot;
 use crate::index::Stored;
 use crate::limits::{BLOCK_BYTES, JOURNAL_ENTRY_BYTES_MAX, OBJECT_BYTES_MAX};
-use crate::plain::PlainWrite;
-use crate::size::{is_direct, plain_bytes, record_bytes};
+use crate::size::{fast_write_bytes, is_direct, record_bytes};
 
 use std::sync::Arc;
 
 impl State {
     /// Plans the blocks of a write. Returns `None` if it needs more than memory, or may have to be rejected.
-    pub fn plan_plain(&mut self, write: &PlainWrite, record_bytes_max: usize) -> Option<Plan> {
-        let PlainWrite { pg, object, offset, data, xattrs, journal, .. } = write;
+    pub fn plan_fast_write(&mut self, write: &FastWrite, record_bytes_max: usize) -> Option<Plan> {
+        let FastWrite { pg, object, offset, data, xattrs, journal, .. } = write;
         let is_valid = !self.limits_index
             && offset.saturating_add(data.len() as u64) <= OBJECT_BYTES_MAX
             && journal.bytes() <= JOURNAL_ENTRY_BYTES_MAX
@@ -24,7 +24,7 @@ impl State {
         let (place, key, head) = self.cached_head(*pg, object).filter(|_| is_valid)?;
         let values = head.xattrs.places_for(xattrs.each_ref().map(|(name, value)| (*name, value.len())))?;
         let (places, bytes, key, nid) =
-            ((place, values), plain_bytes(key, head, journal), key.clone(), head.nid);
+            ((place, values), fast_write_bytes(key, head, journal), key.clone(), head.nid);
         let mut plan = match self.plan_overwrite(nid, write, record_bytes_max) {
             Some(plan) => plan,
             None => {
@@ -42,7 +42,7 @@ impl State {
     }
 
     /// The usual case: a few whole blocks that are adjacent and not shared keep their place.
-    fn plan_overwrite(&mut self, nid: u64, write: &PlainWrite, record_bytes_max: usize) -> Option<Plan> {
+    fn plan_overwrite(&mut self, nid: u64, write: &FastWrite, record_bytes_max: usize) -> Option<Plan> {
         let (crcs, len, block) = (write.checksums.as_ref()?, write.data.len(), write.offset / BLOCK_BYTES);
         let is_whole = write.offset.is_multiple_of(BLOCK_BYTES) && len == crcs.len() * BLOCK_BYTES as usize;
         if !is_whole || is_direct(len, 0, record_bytes_max) {
@@ -82,7 +82,12 @@ impl State {
     }
 
     /// Applies the rest of a planned write, which is its head and its journal, and appends their mutations to `out`.
-    pub fn finish_plain(&mut self, plan: &Plan, write: &PlainWrite, out: &mut Vec<u8>) -> Result<(), Misfit> {
+    pub fn finish_fast_write(
+        &mut self,
+        plan: &Plan,
+        write: &FastWrite,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Misfit> {
         let (place, [first, second]) = plan.places;
         let edited = self.heads.edit(place, self.generation, |key, head| {
             (key.as_ptr() == plan.keys[0].as_ptr()).then(|| {

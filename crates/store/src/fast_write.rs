@@ -7,7 +7,7 @@ use cairn_types::{ObjectKey, PgId};
 /// One write to an object, with two attributes and a change of the journal. [`Self::to_transaction`] defines its
 /// meaning, and its record has the same bytes.
 #[derive(Clone, Debug)]
-pub struct PlainWrite {
+pub struct FastWrite {
     /// Collection of the object and the journal.
     pub pg: PgId,
     /// Object to write.
@@ -24,10 +24,10 @@ pub struct PlainWrite {
     pub journal: JournalChange,
 }
 
-impl PlainWrite {
+impl FastWrite {
     /// The same in the general form.
     pub fn to_transaction(&self) -> Transaction {
-        let PlainWrite { pg, object, offset, data, checksums, xattrs, journal } = self.clone();
+        let FastWrite { pg, object, offset, data, checksums, xattrs, journal } = self.clone();
         let xattrs =
             Edit::SetXattrs(xattrs.map(|(name, value)| (name.to_owned(), value.to_vec().into())).into());
         let edits = [Edit::Write { offset, data, checksums }, xattrs].into();
@@ -41,8 +41,8 @@ impl PlainWrite {
 pub enum Change {
     /// Takes the general path.
     General(Transaction),
-    /// Takes the short path if its object exists and is cached.
-    Plain(PlainWrite),
+    /// Takes the fast path if its object exists and is cached.
+    Plain(FastWrite),
 }
 
 impl Change {
@@ -50,7 +50,7 @@ impl Change {
     pub fn payload_bytes(&self) -> usize {
         match self {
             Change::General(transaction) => transaction.payload_bytes(),
-            Change::Plain(PlainWrite { data, xattrs, journal, .. }) => {
+            Change::Plain(FastWrite { data, xattrs, journal, .. }) => {
                 data.len()
                     + journal.bytes()
                     + xattrs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()

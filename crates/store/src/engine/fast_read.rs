@@ -1,4 +1,4 @@
-//! The short path for reads: adjacent blocks of a stable object whose index entries are cached.
+//! The fast path for reads: adjacent blocks of a stable object whose index entries are cached.
 //!
 //! In any doubt the read starts again on the general path.
 
@@ -13,7 +13,7 @@ const BLOCK: usize = BLOCK_BYTES as usize;
 
 /// A read that waits for the device.
 #[derive(Debug)]
-pub(super) struct PlainRead {
+pub(super) struct FastRead {
     pub token: u64,
     request: ReadRequest,
     slots: SmallVec<[Slot; 4]>,
@@ -27,7 +27,7 @@ pub(super) struct PlainRead {
 
 impl<D: Device> Engine<D> {
     /// Starts a read, or returns it if it is not plain.
-    pub(super) fn start_plain_read(&mut self, token: u64, request: ReadRequest) -> Result<(), ReadRequest> {
+    pub(super) fn start_fast_read(&mut self, token: u64, request: ReadRequest) -> Result<(), ReadRequest> {
         let Some(slots) = self.locate(&request) else { return Err(request) };
         let state = &mut self.state;
         let is_in_memory =
@@ -35,7 +35,7 @@ impl<D: Device> Engine<D> {
         let (in_memory, len) = (slots.iter().filter(is_in_memory).count(), request.len as usize);
         if in_memory == 0 && slots.is_sorted_by(|a, b| state.are_adjacent(a.unit, b.unit)) {
             let (offset, since) = (state.content_offset(slots[0].unit), state.read_cache.changes());
-            let read = self.reads.plain.insert(PlainRead {
+            let read = self.reads.plain.insert(FastRead {
                 token,
                 request,
                 slots,
@@ -43,7 +43,7 @@ impl<D: Device> Engine<D> {
                 releases: self.releases,
                 since,
             });
-            self.queue_io(Purpose::PlainRead(read), self.read_sectors(offset, len));
+            self.queue_io(Purpose::FastRead(read), self.read_sectors(offset, len));
             return Ok(());
         }
         if in_memory < slots.len() {
@@ -77,8 +77,8 @@ impl<D: Device> Engine<D> {
     }
 
     /// Takes what the device has returned. The blocks may be damaged, overwritten, or another object's by now.
-    pub(super) fn end_plain_read(&mut self, read: usize, mut buf: AlignedBuf) {
-        let Some(PlainRead { token, request, slots, offset, releases, since }) =
+    pub(super) fn end_fast_read(&mut self, read: usize, mut buf: AlignedBuf) {
+        let Some(FastRead { token, request, slots, offset, releases, since }) =
             self.reads.plain.try_remove(read)
         else {
             return;
@@ -95,12 +95,12 @@ impl<D: Device> Engine<D> {
     }
 
     /// Handles an error of the device. Only reads of single blocks tell which one has failed.
-    pub(super) fn fail_plain_read(&mut self, read: usize, error: std::io::Error) {
+    pub(super) fn fail_fast_read(&mut self, read: usize, error: std::io::Error) {
         match self.reads.plain.try_remove(read) {
-            Some(PlainRead { token, request, slots, .. }) if slots.len() == 1 => {
+            Some(FastRead { token, request, slots, .. }) if slots.len() == 1 => {
                 self.refuse_read(token, &request, slots[0], error);
             }
-            Some(PlainRead { token, request, .. }) => self.start_general_read(token, request),
+            Some(FastRead { token, request, .. }) => self.start_general_read(token, request),
             None => {}
         }
     }

@@ -1,4 +1,4 @@
-//! The group's part of the short path (`docs/internals/write.md`).
+//! The group's part of the fast path (`docs/internals/write.md`).
 //!
 //! A group is *plain* while it has no work besides clients' operations. Each function here then has the same result as
 //! a few events, and leaves the same state, so that either path can finish what the other has begun. A function that
@@ -41,12 +41,12 @@ cairn_wire::flat! {
 pub enum Stored {
     /// A replica sends this OSD a [`Body::RepOpReply`].
     Reply(OsdId, Epoch, Version),
-    /// The primary calls [`Pg::confirm_plain_writes`] for itself.
+    /// The primary calls [`Pg::confirm_fast_writes`] for itself.
     Confirm(Version),
 }
 
 impl Pg {
-    /// The value of `is_plain`. Nothing in this module changes it.
+    /// The value of `allows_fast_path`. Nothing in this module changes it.
     pub(crate) fn has_only_ops(&self) -> bool {
         let is_settled = |map| unsettled(map).is_none();
         let is_at_rest = match self.state {
@@ -71,10 +71,10 @@ impl Pg {
     }
 
     #[inline(always)]
-    fn is_plain_at(&mut self, now: Now) -> bool {
-        debug_assert!(!self.is_plain || self.has_only_ops(), "{} is no longer plain", self.info.pgid);
+    fn allows_fast_path_at(&mut self, now: Now) -> bool {
+        debug_assert!(!self.allows_fast_path || self.has_only_ops(), "{} is no longer plain", self.info.pgid);
         (self.now, self.wall) = (self.now.max(now.steady), now.wall);
-        self.is_plain && !self.ops.has_ready() && !self.replica_reads.has_waiters()
+        self.allows_fast_path && !self.ops.has_ready() && !self.replica_reads.has_waiters()
     }
 
     /// Whether the primary would execute an operation at once.
@@ -84,8 +84,8 @@ impl Pg {
     }
 
     /// Begins a read, as [`crate::Event::Op`] or [`crate::Event::ReplicaRead`] would. Returns whether it is to be executed now.
-    pub fn begin_plain_read(&mut self, now: Now, op: &ClientOp, is_for_replica: bool) -> bool {
-        if !self.is_plain_at(now) || op.kind != OpKind::Read {
+    pub fn begin_fast_read(&mut self, now: Now, op: &ClientOp, is_for_replica: bool) -> bool {
+        if !self.allows_fast_path_at(now) || op.kind != OpKind::Read {
             return false;
         }
         if self.state == State::ReplicaActive {
@@ -100,20 +100,21 @@ impl Pg {
     }
 
     /// Ends a read that has its data. Returns whether it is to be answered now.
-    pub fn end_plain_read(&mut self, now: Now, id: OpId) -> bool {
-        self.is_plain_at(now) && (self.may_read() && self.ops.end_lone_read(id) || self.replica_reads.end(id))
+    pub fn end_fast_read(&mut self, now: Now, id: OpId) -> bool {
+        self.allows_fast_path_at(now)
+            && (self.may_read() && self.ops.end_lone_read(id) || self.replica_reads.end(id))
     }
 
     /// The place that a new write would get at once. Resends, and writes that trim the log, get none.
-    pub fn order_plain_write(&mut self, now: Now, op: &ClientOp, stored_version: Version) -> Option<Order> {
+    pub fn order_fast_write(&mut self, now: Now, op: &ClientOp, stored_version: Version) -> Option<Order> {
         let (follows, trim_to) = (self.log.head(), self.log.tail());
-        let is_plain = self.is_plain_at(now)
+        let allows_fast_path = self.allows_fast_path_at(now)
             && self.is_next(op)
             && op.age_ms == 0
             && self.log.find_request(&op.request).is_none()
             && self.requests.find(&op.request).is_none()
             && self.trim_point() == trim_to;
-        is_plain.then(|| Order {
+        allows_fast_path.then(|| Order {
             epoch: self.activated_by,
             follows,
             version: Version { epoch: self.epoch_of_changes(), version: follows.version + 1 },
@@ -130,16 +131,16 @@ impl Pg {
 
     /// Logs the write that was just ordered. The caller sends it to all [`Pg::replicas`], and stores it with
     /// [`Pg::info`].
-    pub fn log_plain_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
+    pub fn log_fast_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
         let mut waiting = SmallVec::from_elem(self.whoami, 1);
         self.replicas().for_each(|osd| waiting.push(osd));
         self.await_copies(id, &entry.object, entry.version..=entry.version, waiting, entry.result.clone());
-        self.append_plain(entry, OnDurable::Committed(entry.version))
+        self.append_fast_write(entry, OnDurable::Committed(entry.version))
     }
 
     /// Whether this replica would only log and store a write of its primary.
-    pub fn accepts_plain_write(&mut self, now: Now, from: OsdId, order: &Order, object: &ObjectKey) -> bool {
-        self.is_plain_at(now)
+    pub fn accepts_fast_write(&mut self, now: Now, from: OsdId, order: &Order, object: &ObjectKey) -> bool {
+        self.allows_fast_path_at(now)
             && self.state == State::ReplicaActive
             && self.primary() == Some(from)
             && (self.interval()..=self.epoch()).contains(&order.epoch)
@@ -152,19 +153,19 @@ impl Pg {
     /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].
     pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: &LogEntry) -> PersistToken {
         self.heard_committed(order.committed_to);
-        self.append_plain(entry, OnDurable::Send(from, Body::RepOpReply { version: entry.version }))
+        self.append_fast_write(entry, OnDurable::Send(from, Body::RepOpReply { version: entry.version }))
     }
 
     #[inline(always)]
-    fn append_plain(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
+    fn append_fast_write(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
         self.log.append(entry.clone());
         self.begin_transaction(SmallVec::from_buf([then]))
     }
 
     /// As [`crate::Event::Persisted`], if the transaction is the oldest one and only a write.
     #[inline(always)]
-    pub fn end_plain_write(&mut self, now: Now, token: PersistToken) -> Option<Stored> {
-        self.is_plain_at(now).then_some(())?;
+    pub fn end_fast_write(&mut self, now: Now, token: PersistToken) -> Option<Stored> {
+        self.allows_fast_path_at(now).then_some(())?;
         let (_, after) = self
             .after_persist
             .front()
@@ -180,14 +181,14 @@ impl Pg {
         Some(stored)
     }
 
-    /// Whether a [`Body::RepOpReply`] of this epoch may go to [`Pg::confirm_plain_writes`].
-    pub fn accepts_plain_reply(&mut self, now: Now, epoch: Epoch) -> bool {
-        self.is_plain_at(now) && (self.interval()..=self.epoch()).contains(&epoch)
+    /// Whether a [`Body::RepOpReply`] of this epoch may go to [`Pg::confirm_fast_writes`].
+    pub fn accepts_fast_reply(&mut self, now: Now, epoch: Epoch) -> bool {
+        self.allows_fast_path_at(now) && (self.interval()..=self.epoch()).contains(&epoch)
     }
 
     /// Notes that the writes up to a version are durable on a copy. Returns whether operations have waited for that: the
     /// next wake-up may have changed then.
-    pub fn confirm_plain_writes(&mut self, copy: OsdId, version: Version, effects: &mut Vec<Effect>) -> bool {
+    pub fn confirm_fast_writes(&mut self, copy: OsdId, version: Version, effects: &mut Vec<Effect>) -> bool {
         std::mem::swap(&mut self.out, effects);
         self.committed(copy, version);
         let has_waiters = self.ops.has_ready();
