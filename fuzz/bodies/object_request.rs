@@ -13,7 +13,7 @@ use bytes::Bytes;
 use cairn_osd::core::{Config, LOG_BYTES_MIN, PeerMessage, Query, QueryAnswer};
 use cairn_osd::message::{from_frame, to_frame};
 use cairn_osd::object::{ANSWER_LEN_MAX, Executed, Sender, Stamp, View, execute};
-use cairn_osd::persist::{Answering, GroupWriter, Step};
+use cairn_osd::persist::{Answering, PgWriter, Step};
 use cairn_pg::{
     Blob, Body, EntryKind, LogChange, LogEntry, Message, ObjectKey, PersistToken, PgInfo, PgTransaction,
     RequestsChange, StoreChange, Version,
@@ -281,7 +281,7 @@ fn object() -> ObjectKey {
 /// A replica of a group, with its store.
 struct Replica {
     engine: Engine<SimDevice>,
-    writer: GroupWriter,
+    writer: PgWriter,
     info: PgInfo,
     next_token: u64,
 }
@@ -299,7 +299,7 @@ impl Replica {
         let engine = Engine::open(device, &OpenOptions::default(), Box::new(Inline::default()));
         Replica {
             engine: engine.expect("the new store opens"),
-            writer: GroupWriter::new(PG),
+            writer: PgWriter::new(PG),
             info: PgInfo::new(PG, Epoch(1), Epoch(1)),
             next_token: 1,
         }
@@ -385,9 +385,9 @@ impl Replica {
             trim_to: follows,
             committed_to: follows,
         };
-        let sent = PeerMessage::Group { seq: 1, pgid: PG, message: Message { epoch: Epoch(1), body } };
+        let sent = PeerMessage::Pg { seq: 1, pgid: PG, message: Message { epoch: Epoch(1), body } };
         let frame = to_frame(sent).expect("a change fits into a message");
-        let PeerMessage::Group { message, .. } = from_frame(Lane::Client, frame).expect("a copy takes it")
+        let PeerMessage::Pg { message, .. } = from_frame(Lane::Client, frame).expect("a copy takes it")
         else {
             panic!("another message")
         };

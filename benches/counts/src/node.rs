@@ -106,7 +106,7 @@ impl Node {
             match event {
                 cairn_store::Event::Committed { result, .. } => {
                     match result.map(|()| self.writes.pop_front()).expect("commit") {
-                        Some(Purpose::Group(pgid, token)) => persisted.push((pgid, token)),
+                        Some(Purpose::Pg(pgid, token)) => persisted.push((pgid, token)),
                         Some(Purpose::Superblock) => self.inbox.push_back(Event::SuperblockSaved),
                         _ => {}
                     }

@@ -1,7 +1,7 @@
 //! Cost of a group's own state in the store: 4 KiB writes alone, and with the log entry, the info and the
 //! trimming that an OSD adds to each. `cargo run --profile dist -p cairn-osd --example group_write -- FILE`.
 
-use cairn_osd::persist::GroupWriter;
+use cairn_osd::persist::PgWriter;
 use cairn_pg::{
     EntryKind, LogChange, LogEntry, ObjectKey, PersistToken, PgInfo, PgTransaction, RequestId,
     RequestsChange, Version,
@@ -77,7 +77,7 @@ fn main() {
     store.commit(Transaction { ops: vec![Op::CreateCollection(pg(0))] }).expect("a collection");
     let bare = run(&store, 0, |_, _, _| {});
 
-    let mut writer = GroupWriter::new(pg(1));
+    let mut writer = PgWriter::new(pg(1));
     let mut first = Transaction::default();
     writer.begin(&mut first);
     store.commit(first).expect("a collection");

@@ -94,7 +94,7 @@ pub struct PeerLeases {
     pub grants: Vec<Lease>,
 }
 
-/// A plain write for a replica. Its data is the frame's payload.
+/// A fast-path write for a replica. Its data is the frame's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PeerWrite {
     /// Number of the message on the client lane of this link.
@@ -269,7 +269,7 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
         PeerMessage::Welcome { received: Received { client, recovery }, credit } => {
             Frame::new(&PeerWelcome { client, recovery, credit }, Payload::none())
         }
-        PeerMessage::Group { seq, pgid, message } => GroupMessage::new(seq, pgid, message).into_frame(),
+        PeerMessage::Pg { seq, pgid, message } => GroupMessage::new(seq, pgid, message).into_frame(),
         PeerMessage::Ack { received: Received { client, recovery }, credit } => {
             Frame::new(&PeerAck { client, recovery, credit }, Payload::none())
         }
@@ -310,7 +310,7 @@ pub fn from_frame(lane: Lane, frame: Frame) -> Result<PeerMessage, PeerMessageEr
         if message.body.lane() != lane {
             return Err(PeerMessageError::Lane { kind, lane });
         }
-        return Ok(PeerMessage::Group { seq, pgid, message });
+        return Ok(PeerMessage::Pg { seq, pgid, message });
     }
     no_payload(frame.payload())?;
     if lane != Lane::Control {

@@ -86,7 +86,7 @@ fn a_start_removes_groups_whose_pool_is_gone() {
     let mut osd = Osd::new(Now::default(), setup, Config::default()).unwrap();
     let mut effects = Vec::new();
     osd.handle(Now::default(), Event::Start, &mut effects);
-    let is_removal = |effect: &Effect| matches!(effect, Effect::RemoveGroup { pgid } if pgid.pool == POOL);
+    let is_removal = |effect: &Effect| matches!(effect, Effect::RemovePg { pgid } if pgid.pool == POOL);
     assert!(effects.iter().any(is_removal), "{effects:?}");
 }
 

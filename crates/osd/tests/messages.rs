@@ -49,7 +49,7 @@ fn entry(version: u64, object: ObjectKey) -> LogEntry {
 }
 
 fn group(body: Body) -> PeerMessage {
-    PeerMessage::Group { seq: 9, pgid: PG, message: Message { epoch: Epoch(4), body } }
+    PeerMessage::Pg { seq: 9, pgid: PG, message: Message { epoch: Epoch(4), body } }
 }
 
 fn rep_op(follows: u64, entries: Vec<LogEntry>, payload: Option<Blob>) -> PeerMessage {

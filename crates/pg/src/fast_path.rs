@@ -1,6 +1,6 @@
 //! The group's part of the fast path (`docs/internals/write.md`).
 //!
-//! A group is *plain* while it has no work besides clients' operations. Each function here then has the same result as
+//! A PG allows it while it has no work besides clients' operations. Each function here then has the same result as
 //! a few events, and leaves the same state, so that either path can finish what the other has begun. A function that
 //! declines has changed nothing.
 
@@ -72,7 +72,11 @@ impl Pg {
 
     #[inline(always)]
     fn allows_fast_path_at(&mut self, now: Now) -> bool {
-        debug_assert!(!self.allows_fast_path || self.has_only_ops(), "{} is no longer plain", self.info.pgid);
+        debug_assert!(
+            !self.allows_fast_path || self.has_only_ops(),
+            "{} has work besides operations",
+            self.info.pgid
+        );
         (self.now, self.wall) = (self.now.max(now.steady), now.wall);
         self.allows_fast_path && !self.ops.has_ready() && !self.replica_reads.has_waiters()
     }

@@ -741,14 +741,14 @@ impl Pg {
             return;
         }
         if !self.is_recovered() || self.peering.has_backfill_targets() {
-            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_reservation()) {
+            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_slot_request()) {
                 self.reservation(MonitorRequest::PgTemp(pg_temp));
             }
             return;
         }
         let Some(map) = &self.map else { return };
         if let Some(pg_temp) = unsettled(map) {
-            if !self.has_reservation() {
+            if !self.has_slot_request() {
                 self.reservation(MonitorRequest::PgTemp(pg_temp));
             }
             return;

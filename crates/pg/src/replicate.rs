@@ -399,7 +399,7 @@ impl Pg {
         committed_to: Version,
     ) {
         if let Some(draft) = self.begin_replica(from, &entries, committed_to) {
-            // The entry of a plain write was made here.
+            // The entry of a fast-path write was made here.
             entries.iter_mut().for_each(|entry| self.fit_to_level(entry));
             self.summarize_before_trim(trim_to);
             self.append(entries, payload, trim_to, draft);

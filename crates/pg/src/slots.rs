@@ -19,8 +19,8 @@ use cairn_types::OsdId;
 /// Slots of a group: those requested as primary, and those held on this OSD for another primary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slots {
-    recovery: Reservation,
-    backfill: Reservation,
+    recovery: SlotRequest,
+    backfill: SlotRequest,
     /// Slots held here for the primary on another OSD.
     for_primary: [Option<Lent>; 2],
     /// Number of the latest request, used to recognise answers to earlier ones.
@@ -30,7 +30,7 @@ pub(crate) struct Slots {
 
 /// Request of a primary for slots of one kind.
 #[derive(Clone, Debug, Default)]
-struct Reservation {
+struct SlotRequest {
     stage: Stage,
     round: u32,
     priority: SlotPriority,
@@ -75,7 +75,7 @@ pub(crate) enum SlotState {
 }
 
 impl Slots {
-    fn reservation(&mut self, kind: SlotKind) -> &mut Reservation {
+    fn request(&mut self, kind: SlotKind) -> &mut SlotRequest {
         match kind {
             SlotKind::Recovery => &mut self.recovery,
             SlotKind::Backfill => &mut self.backfill,
@@ -84,11 +84,11 @@ impl Slots {
 
     /// State of the group's slots as primary.
     pub fn state(&self, kind: SlotKind) -> SlotState {
-        let reservation = match kind {
+        let request = match kind {
             SlotKind::Recovery => &self.recovery,
             SlotKind::Backfill => &self.backfill,
         };
-        match reservation.stage {
+        match request.stage {
             Stage::None => SlotState::None,
             Stage::Local | Stage::Others(_) => SlotState::Waiting,
             Stage::Held => SlotState::Held,
@@ -101,8 +101,8 @@ impl Slots {
     }
 
     pub fn is_idle(&self) -> bool {
-        let reservations = [&self.recovery, &self.backfill];
-        reservations.iter().all(|reservation| reservation.stage == Stage::None)
+        let requests = [&self.recovery, &self.backfill];
+        requests.iter().all(|request| request.stage == Stage::None)
             && self.for_primary.iter().all(Option::is_none)
     }
 }
@@ -111,7 +111,7 @@ impl Pg {
     /// Releases all slots of this OSD for the group in a new interval. The other copies do the same.
     pub(crate) fn reset_slots(&mut self) {
         for kind in SlotKind::ALL {
-            let stage = std::mem::take(self.slots.reservation(kind)).stage;
+            let stage = std::mem::take(self.slots.request(kind)).stage;
             if !matches!(stage, Stage::None | Stage::TooFull { .. }) {
                 self.out.push(Effect::Release(Reservation::local(kind)));
             }
@@ -126,21 +126,21 @@ impl Pg {
     pub(crate) fn has_slots(&mut self, kind: SlotKind, others: Vec<OsdId>, priority: SlotPriority) -> bool {
         debug_assert!(others.is_sorted());
         let now = self.now;
-        let reservation = self.slots.reservation(kind);
-        match reservation.stage {
-            Stage::Held if others.iter().all(|osd| reservation.others.contains(osd)) => return true,
+        let request = self.slots.request(kind);
+        match request.stage {
+            Stage::Held if others.iter().all(|osd| request.others.contains(osd)) => return true,
             // Another copy is involved. All are asked anew, since the order matters.
             Stage::Held => self.release_slots(kind),
             Stage::TooFull { retry_at } if now < retry_at => return false,
             Stage::TooFull { .. } | Stage::None => {}
             Stage::Local | Stage::Others(_) => {
-                reservation.priority = priority;
+                request.priority = priority;
                 return false;
             }
         }
         self.slots.round += 1;
         let round = self.slots.round;
-        *self.slots.reservation(kind) = Reservation { stage: Stage::Local, round, priority, others };
+        *self.slots.request(kind) = SlotRequest { stage: Stage::Local, round, priority, others };
         self.out.push(Effect::Reserve { reservation: Reservation::local(kind), priority });
         self.arm_slot_timer();
         false
@@ -148,7 +148,7 @@ impl Pg {
 
     /// Releases all slots that were granted or requested.
     pub(crate) fn release_slots(&mut self, kind: SlotKind) {
-        let Reservation { stage, others, .. } = std::mem::take(self.slots.reservation(kind));
+        let SlotRequest { stage, others, .. } = std::mem::take(self.slots.request(kind));
         let asked = match stage {
             Stage::None | Stage::TooFull { .. } => return,
             Stage::Local => 0,
@@ -165,7 +165,7 @@ impl Pg {
     pub(crate) fn on_reserved(&mut self, reservation: Reservation) {
         let (kind, is_local) = reservation.parts();
         if is_local {
-            if self.slots.reservation(kind).stage == Stage::Local {
+            if self.slots.request(kind).stage == Stage::Local {
                 self.ask_next_copy(kind, 0);
             }
         } else if let Some(lent) = self.slots.lent(kind) {
@@ -192,30 +192,30 @@ impl Pg {
     }
 
     fn ask_next_copy(&mut self, kind: SlotKind, granted: usize) {
-        let reservation = self.slots.reservation(kind);
-        let (round, priority) = (reservation.round, reservation.priority);
-        match reservation.others.get(granted).copied() {
+        let request = self.slots.request(kind);
+        let (round, priority) = (request.round, request.priority);
+        match request.others.get(granted).copied() {
             Some(osd) => {
-                reservation.stage = Stage::Others(granted);
+                request.stage = Stage::Others(granted);
                 self.send(osd, Body::ReserveSlot { kind, priority, round });
             }
-            None => reservation.stage = Stage::Held,
+            None => request.stage = Stage::Held,
         }
     }
 
     pub(crate) fn on_slot_granted(&mut self, from: OsdId, kind: SlotKind, round: u32) {
-        let reservation = self.slots.reservation(kind);
-        if let Stage::Others(granted) = reservation.stage
-            && reservation.round == round
-            && reservation.others.get(granted) == Some(&from)
+        let request = self.slots.request(kind);
+        if let Stage::Others(granted) = request.stage
+            && request.round == round
+            && request.others.get(granted) == Some(&from)
         {
             self.ask_next_copy(kind, granted + 1);
         }
     }
 
     pub(crate) fn on_slot_refused(&mut self, from: OsdId, kind: SlotKind, round: u32) {
-        let reservation = self.slots.reservation(kind);
-        if reservation.round == round && reservation.others.contains(&from) {
+        let request = self.slots.request(kind);
+        if request.round == round && request.others.contains(&from) {
             if kind == SlotKind::Backfill {
                 self.backfill.refused(from);
             }
@@ -229,7 +229,7 @@ impl Pg {
         self.recovery.lacks_space |=
             kind == SlotKind::Recovery && !self.config.canary(Bug::AwaitBlockedRecovery);
         let retry_at = self.now.plus_ms(self.config.slot_retry_ms);
-        self.slots.reservation(kind).stage = Stage::TooFull { retry_at };
+        self.slots.request(kind).stage = Stage::TooFull { retry_at };
         self.arm_slot_timer();
     }
 
@@ -278,7 +278,7 @@ impl Pg {
     pub(crate) fn on_slot_timer(&mut self) {
         self.slots.is_timer_armed = false;
         for kind in SlotKind::ALL {
-            let Reservation { stage, round, priority, ref others } = *self.slots.reservation(kind);
+            let SlotRequest { stage, round, priority, ref others } = *self.slots.request(kind);
             let asked = match stage {
                 Stage::Others(granted) => granted + 1,
                 Stage::Held => others.len(),

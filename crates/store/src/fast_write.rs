@@ -42,7 +42,7 @@ pub enum Change {
     /// Takes the general path.
     General(Transaction),
     /// Takes the fast path if its object exists and is cached.
-    Plain(FastWrite),
+    Fast(FastWrite),
 }
 
 impl Change {
@@ -50,7 +50,7 @@ impl Change {
     pub fn payload_bytes(&self) -> usize {
         match self {
             Change::General(transaction) => transaction.payload_bytes(),
-            Change::Plain(FastWrite { data, xattrs, journal, .. }) => {
+            Change::Fast(FastWrite { data, xattrs, journal, .. }) => {
                 data.len()
                     + journal.bytes()
                     + xattrs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
@@ -62,13 +62,13 @@ impl Change {
     pub fn takes_at_most(&self) -> (u64, u64) {
         match self {
             Change::General(transaction) => transaction.takes_at_most(),
-            Change::Plain(write) => write.to_transaction().takes_at_most(),
+            Change::Fast(write) => write.to_transaction().takes_at_most(),
         }
     }
 
     /// Converts it to the general form.
     pub(crate) fn generalize(&mut self) -> &Transaction {
-        if let Change::Plain(write) = self {
+        if let Change::Fast(write) = self {
             *self = Change::General(write.to_transaction());
         }
         let Change::General(transaction) = self else { unreachable!("converted above") };

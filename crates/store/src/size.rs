@@ -66,7 +66,7 @@ pub(crate) fn record_bytes(mutations: &[Mutation]) -> usize {
     LEN + mutations.iter().map(encoded_bytes).sum::<usize>()
 }
 
-/// The same for the head and the journal of a plain write.
+/// The same for the head and the journal of a fast-path write.
 pub(crate) fn fast_write_bytes(key: &[u8], head: &Head, journal: &crate::JournalChange) -> usize {
     PUT_HEAD + key.len() + head_bytes(head) + OTHER + journal.bytes()
 }

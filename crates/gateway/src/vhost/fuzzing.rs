@@ -113,7 +113,7 @@ pub fn virtio_queue(bytes: &[u8]) -> usize {
 
 #[test]
 fn mutants_of_valid_requests_do_no_harm() {
-    let valid = include_bytes!("../../../fuzz/seeds/virtio_queue/requests");
+    let valid = include_bytes!("../../../../fuzz/seeds/virtio_queue/requests");
     assert_eq!(virtio_queue(valid), 5, "four requests, and one retry");
     for seed in 0..10_000_u64 {
         let (mut mutant, mut state) = (valid.to_vec(), seed);

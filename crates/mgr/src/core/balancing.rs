@@ -4,7 +4,7 @@
 
 mod round;
 
-use super::groups::Groups;
+use super::pgs::Pgs;
 use cairn_balance::Limits;
 use cairn_core::Steady;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
@@ -129,7 +129,7 @@ impl Balancer {
         &mut self,
         now: Steady,
         map: &OsdMap,
-        groups: &Groups,
+        groups: &Pgs,
         stats: &BTreeMap<OsdId, OsdStat>,
     ) -> Option<Round> {
         let settings = self.settings.with_options(&self.options);

@@ -3,10 +3,10 @@
 
 mod balancing;
 pub mod figures;
-mod groups;
 mod movement;
 pub mod notices;
 mod overview;
+mod pgs;
 pub mod quorum;
 mod rates;
 pub mod schedules;
@@ -22,10 +22,10 @@ use cairn_types::{
     Digest, EntityAddr, Epoch, IoRates, Level, MgrMap, OsdCounters, OsdId, OsdMap, OsdMapIncremental,
     OsdReport, OsdStat, PgState, PoolId, Unheard,
 };
-use groups::Groups;
-pub use groups::{PROBLEMS_MAX, SCRUB_LATE_MS};
 use movement::Progress;
 pub use overview::{Failover, Overview};
+use pgs::Pgs;
+pub use pgs::{PROBLEMS_MAX, SCRUB_LATE_MS};
 use rates::Rates;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +156,7 @@ pub struct Mgr {
     /// When the monitors last answered, or made this mgr the active one.
     answered_at: Steady,
     osds: BTreeMap<OsdId, OsdSeen>,
-    groups: Groups,
+    groups: Pgs,
     balancer: Balancer,
     progress: Progress,
     /// The result of the last forecast, and the time of the next.
@@ -178,7 +178,7 @@ impl Mgr {
             overview: None,
             answered_at: Steady(0),
             osds: BTreeMap::new(),
-            groups: Groups::default(),
+            groups: Pgs::default(),
             balancer: Balancer::default(),
             progress: Progress::default(),
             shortages: Vec::new(),
@@ -297,7 +297,7 @@ impl Mgr {
         if !self.is_active() {
             // The active mgr has newer data. If this one becomes active later, it starts without any.
             self.osds.clear();
-            self.groups = Groups::default();
+            self.groups = Pgs::default();
             self.overview = None;
             self.balancer.reset();
             self.progress = Progress::default();
@@ -369,7 +369,7 @@ impl Mgr {
     }
 
     /// Returns the number of reported placement groups by pool and state.
-    pub fn groups_by_pool(&self, now: Now) -> BTreeMap<PoolId, BTreeMap<PgState, u64>> {
+    pub fn pgs_by_pool(&self, now: Now) -> BTreeMap<PoolId, BTreeMap<PgState, u64>> {
         self.osd_map.as_ref().map(|map| self.groups.by_pool(now.steady, map)).unwrap_or_default()
     }
 

@@ -26,7 +26,7 @@ pub(super) fn add(page: &mut Page, mgr: &Mgr, map: &OsdMap, now: Now) {
     let sum = |of: fn(&OsdSeen) -> u64| saturating_sum(mgr.osds().values().map(of));
     page.add(&CLUSTER_TOTAL_BYTES, [], sum(|osd| osd.stat.total_bytes));
     page.add(&CLUSTER_TOTAL_USED_BYTES, [], sum(|osd| osd.stat.used_bytes));
-    add_groups(page, mgr, map, now);
+    add_pgs(page, mgr, map, now);
     add_pools(page, mgr, map, now);
     for (name, entity) in &map.auth {
         if let Some(key) = entity.keys.last() {
@@ -60,8 +60,8 @@ fn add_osd(page: &mut Page, osd: &str, OsdSeen { stat, counters, .. }: &OsdSeen)
     page.add(&OSD_APPLY_LATENCY_MS, [osd], mean_ms);
 }
 
-fn add_groups(page: &mut Page, mgr: &Mgr, map: &OsdMap, now: Now) {
-    let pools = mgr.groups_by_pool(now);
+fn add_pgs(page: &mut Page, mgr: &Mgr, map: &OsdMap, now: Now) {
+    let pools = mgr.pgs_by_pool(now);
     for (id, pool) in &map.pools {
         let states = pools.get(id);
         let count = |test: &dyn Fn(PgState) -> bool| -> u64 {

@@ -7,7 +7,7 @@
 //! for the group.
 
 use super::client::Load;
-use super::group::Group;
+use super::hosted_pg::HostedPg;
 use super::{ConnId, Effect, Osd};
 use cairn_pg::ObjectKey;
 use cairn_types::PgId;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Part (1/n) of the OSD's byte budget for one serving group, which may also have
 /// [`cairn_pg::Config::max_ops`] operations.
-const GROUP_PART: usize = 4;
+const PG_PART: usize = 4;
 /// Part (1/n) of the OSD's budget for all groups together that do not serve: the most that one client has in
 /// flight.
 const IDLE_PART: usize = 8;
@@ -24,17 +24,17 @@ const IDLE_PART: usize = 8;
 /// Backoffs in force: the connections that hold back operations, by group or by object.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backoffs {
-    groups: BTreeMap<PgId, BTreeSet<(Option<ObjectKey>, ConnId)>>,
+    pgs: BTreeMap<PgId, BTreeSet<(Option<ObjectKey>, ConnId)>>,
 }
 
 impl Backoffs {
     fn has(&self, pgid: PgId) -> bool {
-        self.groups.get(&pgid).is_some_and(|held| held.first().is_some_and(|(object, _)| object.is_none()))
+        self.pgs.get(&pgid).is_some_and(|held| held.first().is_some_and(|(object, _)| object.is_none()))
     }
 
     /// Forgets the backoffs of a client whose connection has closed.
     pub fn disconnected(&mut self, conn: ConnId) {
-        self.groups.retain(|_, held| {
+        self.pgs.retain(|_, held| {
             held.retain(|(_, of)| *of != conn);
             !held.is_empty()
         });
@@ -44,7 +44,7 @@ impl Backoffs {
 impl Osd {
     /// Returns whether the group accepts no more operations for now.
     pub(super) fn is_backed_off(&self, pgid: PgId) -> bool {
-        let Some(group) = self.groups.get(&pgid).filter(|group| group.is_led_by(self.whoami())) else {
+        let Some(group) = self.pgs.get(&pgid).filter(|group| group.is_led_by(self.whoami())) else {
             return false;
         };
         // Operations that have waited since the backoff began come first.
@@ -54,35 +54,35 @@ impl Osd {
         if group.pg.is_serving() || group.pg.is_lost() {
             return self.is_loaded(group, 1);
         }
-        let idle = self.groups.values().filter(|group| !group.pg.is_serving());
+        let idle = self.pgs.values().filter(|group| !group.pg.is_serving());
         let load = idle.fold(Load::default(), |sum, group| sum.plus(group.load));
         load.reaches(self.config.client_ops_max / IDLE_PART, self.config.client_bytes_max / IDLE_PART)
     }
 
     /// Returns whether a group has used `1/part` of its budget.
-    fn is_loaded(&self, group: &Group, part: usize) -> bool {
-        let bytes = self.config.client_bytes_max / GROUP_PART;
+    fn is_loaded(&self, group: &HostedPg, part: usize) -> bool {
+        let bytes = self.config.client_bytes_max / PG_PART;
         group.load.reaches(self.config.pg.max_ops / part, bytes / part)
     }
 
     /// Tells a client to hold back its operations for the group, or for the object.
     pub(super) fn begin_backoff(&mut self, conn: ConnId, pg: PgId, object: Option<ObjectKey>) {
         let backoff = Backoff { pg, object: object.as_deref().cloned().map(Box::new), is_over: false };
-        self.backoffs.groups.entry(pg).or_default().insert((object, conn));
+        self.backoffs.pgs.entry(pg).or_default().insert((object, conn));
         self.out.push(Effect::Backoff { conn, backoff });
     }
 
     /// Releases the backoffs of a group that can take operations again. Called when something changed in the
     /// group.
     pub(super) fn end_backoffs(&mut self, pg: PgId) {
-        if self.backoffs.groups.is_empty() {
+        if self.backoffs.pgs.is_empty() {
             return;
         }
-        let Some(held) = self.backoffs.groups.remove(&pg) else { return };
+        let Some(held) = self.backoffs.pgs.remove(&pg) else { return };
         // `None` if another OSD leads the group: clients go there. The backoff must still end here, because a
         // client with a newer map than this OSD's was told to hold back by a former primary, and no map will
         // release it.
-        let group = self.groups.get(&pg).filter(|_| self.leads(pg));
+        let group = self.pgs.get(&pg).filter(|_| self.leads(pg));
         // Below half of the budget, so that the next operation does not start a backoff again.
         let takes = group
             .is_none_or(|group| group.pg.is_lost() || group.pg.is_serving() && !self.is_loaded(group, 2));
@@ -93,7 +93,7 @@ impl Osd {
         let (over, left): (BTreeSet<_>, BTreeSet<_>) =
             held.into_iter().partition(|(object, _)| is_over(object));
         if !left.is_empty() {
-            self.backoffs.groups.insert(pg, left);
+            self.backoffs.pgs.insert(pg, left);
         }
         for (object, conn) in over {
             let backoff = Backoff { pg, object: object.as_deref().cloned().map(Box::new), is_over: true };

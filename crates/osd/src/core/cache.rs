@@ -24,7 +24,7 @@ type Entries = BTreeMap<u32, SmallVec<[Entry; 1]>>;
 /// Cached object states. They are evicted in order of age, with a second chance for those in use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cache {
-    groups: SortedMap<PgId, Entries>,
+    pgs: SortedMap<PgId, Entries>,
     by_use: BTreeMap<u64, (PgId, ObjectKey)>,
     next_stamp: u64,
     bytes: usize,
@@ -33,7 +33,7 @@ pub(super) struct Cache {
 impl Cache {
     /// The key of an object, if that is cached. It is a head then.
     pub fn key(&self, pgid: PgId, object: &ObjectId) -> Option<ObjectKey> {
-        self.groups
+        self.pgs
             .get(&pgid)?
             .get(&object.hash)?
             .iter()
@@ -45,7 +45,7 @@ impl Cache {
     /// The state of an object. A change must keep its [`ObjectState::memory_bytes`].
     pub fn get(&mut self, pgid: PgId, object: &ObjectKey) -> Option<&mut ObjectState> {
         let entry = self
-            .groups
+            .pgs
             .get_mut(&pgid)?
             .get_mut(&object.hash)?
             .iter_mut()
@@ -56,7 +56,7 @@ impl Cache {
 
     pub fn put(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState) {
         self.bytes += state.memory_bytes();
-        let same_hash = self.groups.get_or_insert_with(pgid, Entries::new).entry(object.hash).or_default();
+        let same_hash = self.pgs.get_or_insert_with(pgid, Entries::new).entry(object.hash).or_default();
         if let Some(entry) = same_hash.iter_mut().find(|entry| entry.object == *object) {
             // Its execution has just looked it up.
             self.bytes -= entry.state.memory_bytes();
@@ -74,7 +74,7 @@ impl Cache {
     }
 
     fn take(&mut self, pgid: PgId, object: &ObjectKey) -> Option<Entry> {
-        let group = self.groups.get_mut(&pgid)?;
+        let group = self.pgs.get_mut(&pgid)?;
         let same_hash = group.get_mut(&object.hash)?;
         let entry = same_hash.swap_remove(same_hash.iter().position(|entry| entry.object == *object)?);
         if same_hash.is_empty() {
@@ -83,13 +83,13 @@ impl Cache {
         self.bytes -= entry.state.memory_bytes();
         self.by_use.remove(&entry.stamp);
         if group.is_empty() {
-            self.groups.remove(&pgid);
+            self.pgs.remove(&pgid);
         }
         Some(entry)
     }
 
-    pub fn remove_group(&mut self, pgid: PgId) {
-        for entry in self.groups.remove(&pgid).unwrap_or_default().into_values().flatten() {
+    pub fn remove_pg(&mut self, pgid: PgId) {
+        for entry in self.pgs.remove(&pgid).unwrap_or_default().into_values().flatten() {
             self.bytes -= entry.state.memory_bytes();
             self.by_use.remove(&entry.stamp);
         }
@@ -142,7 +142,7 @@ mod tests {
         assert!(cache.get(pg, &key("a")).is_some() && cache.get(pg, &key("c")).is_none());
         cache.shrink(0, |_, object| *object == key("a"));
         assert!(cache.get(pg, &key("a")).is_some() && cache.get(pg, &key("b")).is_none());
-        cache.remove_group(pg);
+        cache.remove_pg(pg);
         assert_eq!((cache.bytes, cache.by_use.len()), (0, 0));
     }
 }

@@ -4,7 +4,7 @@
 //! are meant for that client within the same event.
 
 use super::client::{CLIENT_PART, Op, no_output};
-use super::group::Group;
+use super::hosted_pg::HostedPg;
 use super::view::{Places, View};
 use super::{ConnId, Effect, Osd};
 use crate::sorted_map::SortedMap;
@@ -78,7 +78,7 @@ impl CephClients {
 struct KnownPlacement<'a> {
     whoami: OsdId,
     view: Option<&'a View>,
-    groups: &'a SortedMap<PgId, Group>,
+    pgs: &'a SortedMap<PgId, HostedPg>,
     places: &'a mut Places,
 }
 
@@ -93,7 +93,7 @@ impl Placement for KnownPlacement<'_> {
 
     fn standing(&mut self, pg: PgId, since: Epoch) -> Standing {
         let Some(view) = self.view else { return Standing::Unknown };
-        let group = self.groups.get(&pg);
+        let group = self.pgs.get(&pg);
         let primary = match group {
             Some(group) => group.map.as_ref().and_then(|map| map.primary),
             // It is created when its earlier replica here has been removed.
@@ -145,7 +145,7 @@ impl Osd {
             let mut maps = KnownPlacement {
                 whoami: self.superblock.whoami,
                 view: self.view.as_ref(),
-                groups: &self.groups,
+                pgs: &self.pgs,
                 places: &mut self.places,
             };
             let client = self.ceph.clients.get_mut(&conn);

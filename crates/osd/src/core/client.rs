@@ -343,7 +343,7 @@ impl Osd {
             return no(ErrorCode::NOENT);
         }
         // Requests about a whole group name no object.
-        if !is_of_group(request) {
+        if !is_of_pg(request) {
             if object.pool != request.pg.pool
                 || !is_known && object.hash != object_hash(&object.namespace, &object.key, &object.name)
             {
@@ -353,7 +353,7 @@ impl Osd {
                 return no(ErrorCode::STALE);
             }
         }
-        if !self.groups.contains_key(&request.pg) {
+        if !self.pgs.contains_key(&request.pg) {
             return no(ErrorCode::STALE);
         }
         Ok((kind, client.sender.clone()))
@@ -409,7 +409,7 @@ impl Osd {
         let object = known.unwrap_or_else(|| ObjectKey::from(request.object.clone()).head());
         let load = Load::of(&request, &payload);
         self.clients.load = self.clients.load.plus(load);
-        if let Some(group) = self.groups.get_mut(&request.pg) {
+        if let Some(group) = self.pgs.get_mut(&request.pg) {
             group.load = group.load.plus(load);
         }
         if let Some(own) = self.clients.load_mut(conn) {
@@ -470,7 +470,7 @@ impl Osd {
         if op.conn.is_some() {
             self.heard_of_client();
         }
-        if let Some(group) = self.groups.get_mut(&op.pgid) {
+        if let Some(group) = self.pgs.get_mut(&op.pgid) {
             group.load = group.load.minus(op.load);
         }
         if let Some(own) = self.clients.load_mut(op.conn) {
@@ -480,7 +480,7 @@ impl Osd {
     }
 
     /// Handles the group's answer to an operation.
-    pub(super) fn group_replied(&mut self, id: OpId, reply: Reply) {
+    pub(super) fn pg_replied(&mut self, id: OpId, reply: Reply) {
         if !self.coding.ops.is_empty() && self.coding_replied(id, &reply) {
             return;
         }
@@ -569,7 +569,7 @@ pub(super) fn is_listing(request: &OpRequest) -> bool {
 }
 
 /// Returns whether the request concerns the group as a whole.
-fn is_of_group(request: &OpRequest) -> bool {
+fn is_of_pg(request: &OpRequest) -> bool {
     let kind = request.ops.first().map(|op| &op.kind);
     let is_answered_here = matches!(
         kind,

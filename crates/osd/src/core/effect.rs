@@ -143,7 +143,7 @@ pub enum Effect {
     PersistShelf(cairn_coding::shelf::Shelf, super::ShelfChange),
     /// Remove a group. First make durable that it is gone (after a restart, [`super::Setup::removing`] names
     /// it), then remove its objects in the background.
-    RemoveGroup {
+    RemovePg {
         /// Group to remove.
         pgid: PgId,
     },

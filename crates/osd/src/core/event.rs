@@ -121,7 +121,7 @@ pub struct Setup {
     /// All stored groups.
     pub groups: Vec<PersistedPg>,
     /// Groups whose removal has begun and not finished. The driver resumes it and hands in
-    /// [`Event::GroupRemoved`].
+    /// [`Event::PgRemoved`].
     pub removing: Vec<PgId>,
     /// Address for clients. Its nonce is the incarnation that [`super::Incarnations::begin`] returned.
     pub public: EntityAddr,
@@ -304,8 +304,8 @@ pub enum Event {
     SuperblockSaved,
     /// Answer to [`super::Effect::PersistShelf`]. Handed in for each one, in order.
     ShelfPersisted,
-    /// Answer to [`super::Effect::RemoveGroup`]: nothing of the group is left.
-    GroupRemoved {
+    /// Answer to [`super::Effect::RemovePg`]: nothing of the group is left.
+    PgRemoved {
         /// Group that was removed.
         pgid: PgId,
     },

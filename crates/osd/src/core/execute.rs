@@ -1,11 +1,11 @@
 //! Execution of operations. A group releases an operation, the store is asked for the data it needs, and the
-//! outcome goes back to the group. [`Group`] explains why the store's answers are
+//! outcome goes back to the group. [`HostedPg`] explains why the store's answers are
 //! consistent.
 
 use super::client::{Answer, Remembered, is_listing, no_output};
 use super::effect::Query;
 use super::event::QueryAnswer;
-use super::group::Group;
+use super::hosted_pg::HostedPg;
 use super::trim::is_trim;
 use super::{Effect, Osd, QueryToken};
 use crate::object::{
@@ -30,8 +30,8 @@ const LISTED_MAX: u32 = OMAP_ENTRIES_MAX;
 /// objects keeps those that were `missing` when it was asked.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// The data of a plain read, from an object with this size and these versions.
-    Plain { op: OpId, offset: u64, len: u64, size: u64, version: Version, user_version: u64 },
+    /// The data of a fast-path read, from an object with this size and these versions.
+    FastRead { op: OpId, offset: u64, len: u64, size: u64, version: Version, user_version: u64 },
     /// Data that an execution needs. `missing` has the first missing version at or after each snapshot whose version
     /// is looked for.
     Reads { op: OpId, needed: SmallVec<[ReadNeeded; 2]>, missing: Vec<(SnapId, ObjectKey)> },
@@ -112,7 +112,7 @@ impl Osd {
     }
 
     /// Values for the next change of a group.
-    pub(super) fn stamp(&self, group: &Group) -> Stamp {
+    pub(super) fn stamp(&self, group: &HostedPg) -> Stamp {
         Stamp {
             now: self.now.wall,
             user_version: group.pg.log().head().version + 1,
@@ -189,7 +189,7 @@ impl Osd {
             return self.executed_without_change(id, ErrorCode::OK, Vec::new());
         }
         let Some(op) = self.ops.get(&id) else { return };
-        let Some(group) = self.groups.get(&op.pgid) else { return };
+        let Some(group) = self.pgs.get(&op.pgid) else { return };
         if let Some(clone) = replacement(&op.request, &op.view, &op.object)
             && !group.pg.is_everywhere(&clone)
         {
@@ -342,7 +342,7 @@ impl Osd {
         if let Some(zeros) = super::coding::holes_for(op, &needed) {
             return self.read_results(id, &needed, &[], QueryAnswer::Reads(zeros));
         }
-        let Some(group) = self.groups.get_mut(&op.pgid) else { return };
+        let Some(group) = self.pgs.get_mut(&op.pgid) else { return };
         // Which versions of an object there are is only known when none of them changes.
         let is_of_versions = op.request.object.snap != SnapId::HEAD
             || needed
@@ -369,7 +369,7 @@ impl Osd {
 
     pub(super) fn data_read(&mut self, token: QueryToken, read: cairn_store::ReadData) {
         match self.store_waits.answered(token) {
-            Some(Asked::Plain { op, offset, len, user_version, .. })
+            Some(Asked::FastRead { op, offset, len, user_version, .. })
                 if self.end_fast_read(op, (offset, len), user_version, &read).is_some() => {}
             asked => self.take_answer(asked, QueryAnswer::Reads(smallvec![ReadResult::Data(read)])),
         }
@@ -383,7 +383,7 @@ impl Osd {
 
     fn take_answer(&mut self, asked: Option<Asked>, answer: QueryAnswer) {
         match (asked, answer) {
-            (Some(Asked::Plain { op: id, offset, len, size, version, user_version }), answer) => {
+            (Some(Asked::FastRead { op: id, offset, len, size, version, user_version }), answer) => {
                 if let Some(op) = self.ops.get_mut(&id) {
                     // A read looks at nothing else.
                     let mut state = ObjectState { exists: true, size, version, ..ObjectState::absent() };
@@ -477,7 +477,7 @@ impl Osd {
     /// Caches the state of an object.
     fn remember(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState) {
         self.cache.put(pgid, object, state);
-        let groups = &self.groups;
+        let groups = &self.pgs;
         let must_stay =
             |pgid: PgId, object: &ObjectKey| groups.get(&pgid).is_some_and(|group| group.is_unstable(object));
         self.cache.shrink(self.config.cache_bytes_max, must_stay);
@@ -485,7 +485,7 @@ impl Osd {
 
     /// Updates the cache for a transaction that is handed to the store.
     pub(super) fn handed_in(&mut self, pgid: PgId, txn: &PgTransaction) {
-        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        let Some(group) = self.pgs.get_mut(&pgid) else { return };
         group.handed_in(txn);
         for change in &txn.objects {
             let executing = self.executing.and_then(|id| self.ops.get_mut(&id));
@@ -510,7 +510,7 @@ impl Osd {
             return;
         };
         let max = (*max).clamp(1, LISTED_MAX) as usize;
-        let Some(Group { pg, .. }) = self.groups.get(&op.pgid) else { return };
+        let Some(HostedPg { pg, .. }) = self.pgs.get(&op.pgid) else { return };
         let after = after.as_ref().map(|after| ObjectKey::new((**after).clone()));
         // Objects that are not recovered yet exist all the same.
         let missing = pg.missing().after(after.as_ref()).map(|(object, _)| object).take(max + 1);
@@ -550,8 +550,8 @@ impl Osd {
     /// Drops executions and cached objects of a group in a new interval: its changes may have been rolled
     /// back.
     pub(super) fn new_interval(&mut self, pgid: PgId) {
-        self.cache.remove_group(pgid);
-        if let Some(group) = self.groups.get_mut(&pgid) {
+        self.cache.remove_pg(pgid);
+        if let Some(group) = self.pgs.get_mut(&pgid) {
             group.forget_waiting();
         }
     }

@@ -47,7 +47,7 @@ impl Osd {
         let requests = requests.into_iter().map(|lease| (lease, Body::LeaseRequest { seq: lease.seq }));
         let grants = grants.into_iter().map(|lease| (lease, Body::LeaseGrant { seq: lease.seq }));
         for (Lease { pgid, epoch, .. }, body) in requests.chain(grants) {
-            if self.groups.contains_key(&pgid) && !self.must_wait(pgid, epoch) {
+            if self.pgs.contains_key(&pgid) && !self.must_wait(pgid, epoch) {
                 self.tell(pgid, PgEvent::Message { from, message: Message { epoch, body } });
             }
         }

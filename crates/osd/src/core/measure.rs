@@ -81,8 +81,8 @@ impl Osd {
     /// `min_size`, or fewer than two.
     pub(super) fn is_needed(&mut self) -> bool {
         let Some(view) = self.view().cloned() else { return false };
-        let Osd { groups, places, .. } = self;
-        groups.keys().any(|pgid| {
+        let Osd { pgs, places, .. } = self;
+        pgs.keys().any(|pgid| {
             let map = view.group(*pgid, places);
             map.is_some_and(|map| map.acting.len() < map.min_size.max(COPIES_LEFT_MIN.into()).min(map.size))
         })

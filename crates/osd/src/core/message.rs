@@ -75,7 +75,7 @@ pub enum PeerMessage {
         credit: Credit,
     },
     /// Message from one copy of a group to another, on the lane of [`cairn_pg::Body::lane`].
-    Group {
+    Pg {
         /// Number of the message on this link and lane, from 1.
         seq: u64,
         /// Group that the message is for.
@@ -106,9 +106,9 @@ pub enum PeerMessage {
     Ping(Ping),
     /// Answer to a heartbeat.
     Pong(Pong),
-    /// A plain write for a replica, on the client lane.
+    /// A fast-path write for a replica, on the client lane.
     Write {
-        /// As in [`PeerMessage::Group`].
+        /// As in [`PeerMessage::Pg`].
         seq: u64,
         /// Description of the write.
         header: super::WriteHeader,
@@ -119,14 +119,14 @@ pub enum PeerMessage {
     },
     /// Replies of a replica to writes, on the client lane.
     Durable {
-        /// As in [`PeerMessage::Group`].
+        /// As in [`PeerMessage::Pg`].
         seq: u64,
         /// The replies, in order.
         writes: Durables,
     },
     /// A request for shards, or its answer.
     Shelf {
-        /// As in [`PeerMessage::Group`].
+        /// As in [`PeerMessage::Pg`].
         seq: u64,
         /// The message.
         message: Box<ShelfMessage>,

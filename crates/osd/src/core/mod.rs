@@ -8,7 +8,7 @@
 //! | messages between OSDs; heartbeats | `message`, `peers` |
 //! | links that lose no message; faults of the network | `network` |
 //! | all epochs of the map, the placement of groups in them, and their delivery to groups | `maps`, `view`, `past` |
-//! | creation, loading and removal of groups; their effects | `groups`, `group` |
+//! | creation, loading and removal of groups; their effects | `pgs`, `hosted_pg` |
 //! | splits of groups | `split` |
 //! | clients' operations: admission and replies | `client`, `rights` |
 //! | clients of the Ceph protocol | `ceph` |
@@ -40,8 +40,7 @@ mod effect;
 mod event;
 mod execute;
 mod fast_path;
-mod group;
-mod groups;
+mod hosted_pg;
 mod lease;
 mod maps;
 mod measure;
@@ -50,6 +49,7 @@ mod network;
 mod pace;
 mod past;
 mod peers;
+mod pgs;
 mod report;
 mod reserve;
 mod rights;
@@ -92,8 +92,7 @@ use cairn_wire::Lane;
 use ceph::CephClients;
 use client::{Clients, Op};
 use execute::Asked;
-use group::Group;
-use groups::PendingRequests;
+use hosted_pg::HostedPg;
 use maps::{Maps, MapsError};
 use measure::Measures;
 use network::paths::{Paths, Suspicion};
@@ -101,6 +100,7 @@ use network::public::PublicPings;
 use network::reach::Reach;
 use pace::Pace;
 use peers::{Here, Incoming, Peers};
+use pgs::PendingRequests;
 use reserve::Reserver;
 use scrub::Scrubs;
 use space::admission::Admission;
@@ -138,7 +138,7 @@ pub struct MonitorTag(pub u64);
 /// State machine of one OSD.
 ///
 /// An incarnation boots, is up, boots again whenever it is marked down, and stops for good (`boot::Phase`). Each PG
-/// in the store is in `groups` or in `removing`. Groups never call each other or the OSD: their events wait in
+/// in the store is in `pgs` or in `removing`. Groups never call each other or the OSD: their events wait in
 /// `todo`, and their effects are carried out one group at a time.
 ///
 /// Debug builds assert the invariants between the fields after each event.
@@ -164,15 +164,15 @@ pub struct Osd {
     to_place: Moved,
     places: Places,
 
-    groups: SortedMap<PgId, Group>,
+    pgs: SortedMap<PgId, HostedPg>,
     /// Limits for each group: least and most log entries, and bytes per step.
     log_bounds: (usize, usize, usize),
     removing: BTreeSet<PgId>,
     /// Events for groups, in order.
     todo: VecDeque<(PgId, PgEvent)>,
-    group_effects: Vec<PgEffect>,
+    pg_effects: Vec<PgEffect>,
     /// Next wake-up of each group that has one.
-    group_wakeups: BTreeSet<(Steady, PgId)>,
+    pg_wakeups: BTreeSet<(Steady, PgId)>,
     reserver: Reserver,
     pace: Pace,
     pending_requests: PendingRequests,
@@ -250,7 +250,7 @@ impl Core for Osd {
             return None;
         }
         let all = [
-            self.group_wakeups.first().map(|(at, _)| *at),
+            self.pg_wakeups.first().map(|(at, _)| *at),
             self.trims.wake_at(),
             self.scrubs.wake_at(),
             self.coding.wake_at,
@@ -294,12 +294,12 @@ impl Osd {
             view: None,
             to_place: Moved::Everybody,
             places: Places::new(),
-            groups: SortedMap::default(),
+            pgs: SortedMap::default(),
             log_bounds: (config.log_entries_least, config.log_entries_least, config.pg.step_bytes),
             removing: removing.into_iter().collect(),
             todo: VecDeque::new(),
-            group_effects: Vec::new(),
-            group_wakeups: BTreeSet::new(),
+            pg_effects: Vec::new(),
+            pg_wakeups: BTreeSet::new(),
             reserver: Reserver::default(),
             pace: Pace::default(),
             pending_requests: PendingRequests::default(),
@@ -331,25 +331,24 @@ impl Osd {
             out: Vec::new(),
             superblock,
         };
-        osd.load_groups(groups);
+        osd.load_pgs(groups);
         Ok(osd)
     }
 
     fn assert_invariants(&self) {
         debug_assert!(
-            self.executing.is_none() && self.group_effects.is_empty(),
+            self.executing.is_none() && self.pg_effects.is_empty(),
             "a group's event is unfinished"
         );
         debug_assert!(
-            self.removing.iter().all(|pgid| self.groups.get(pgid).is_none()),
+            self.removing.iter().all(|pgid| self.pgs.get(pgid).is_none()),
             "a group is in use while it is removed"
         );
-        debug_assert!(self.group_wakeups.len() <= self.groups.len(), "a group has several wake-ups");
+        debug_assert!(self.pg_wakeups.len() <= self.pgs.len(), "a group has several wake-ups");
         debug_assert!(
-            self.group_wakeups.first().is_none_or(|(at, pgid)| self
-                .groups
-                .get(pgid)
-                .is_some_and(|group| group.wakes_at == Some(*at))),
+            self.pg_wakeups
+                .first()
+                .is_none_or(|(at, pgid)| self.pgs.get(pgid).is_some_and(|group| group.wakes_at == Some(*at))),
             "the next wake-up belongs to no group"
         );
         debug_assert!(self.was_up || !self.is_up(), "the OSD is up without a boot");
@@ -428,7 +427,7 @@ impl Osd {
                     self.credit_returned();
                 }
                 let may_come = match &message {
-                    PeerMessage::Group { pgid, message, .. } => self.may_come(*pgid, message.epoch),
+                    PeerMessage::Pg { pgid, message, .. } => self.may_come(*pgid, message.epoch),
                     _ => true,
                 };
                 let here = Here { epoch: self.maps.epoch(), may_come, left: self.left() };
@@ -447,7 +446,7 @@ impl Osd {
             Event::Persisted { pgid, token } => self.persisted(pgid, token),
             Event::PersistedAll(all) => all.iter().for_each(|(pgid, token)| self.persisted(*pgid, *token)),
             Event::SuperblockSaved => self.measures.saved(self.now.steady.0),
-            Event::GroupRemoved { pgid } => self.group_removed(pgid),
+            Event::PgRemoved { pgid } => self.pg_removed(pgid),
             Event::DataRead(all) => all.into_iter().for_each(|(token, read)| self.data_read(token, read)),
             Event::Queried { token, answer } => self.queried(token, answer),
             Event::Usage(usage) => {
@@ -467,9 +466,9 @@ impl Osd {
     }
 
     fn start(&mut self) {
-        self.split_groups();
-        self.catch_up(self.groups.keys().copied().collect::<Vec<_>>());
-        self.remove_groups_without_pool();
+        self.split_pgs();
+        self.catch_up(self.pgs.keys().copied().collect::<Vec<_>>());
+        self.remove_pgs_without_pool();
         if self.superblock.clean.is_some() {
             // From now on the OSD may stop uncleanly.
             self.superblock = Superblock { clean: None, ..self.superblock };
@@ -481,7 +480,7 @@ impl Osd {
 
     fn tick(&mut self) {
         self.tick_store();
-        self.tick_groups();
+        self.tick_pgs();
         let state = (self.maps.epoch(), self.up_from());
         self.peers.tick(self.now.steady, state, self.left(), &mut self.out);
         if self.public_pings.tick(self.now.steady, self.maps.epoch(), &mut self.out) {
@@ -514,9 +513,9 @@ impl Osd {
         let maps::Taken { restart, full, increments } = taken;
         // The store must have the map before the split that follows from it.
         let before_splits = self.out.len();
-        self.split_groups();
+        self.split_pgs();
         let maps_at = (self.out.len() > before_splits).then_some(before_splits);
-        self.groups_on_maps(restart);
+        self.pgs_on_maps(restart);
         // After a gap, older maps are useless.
         let trimmed = self.maps.trim(self.oldest_needed);
         let remove_before = trimmed.or(restart);
@@ -530,7 +529,7 @@ impl Osd {
         self.settle();
         self.boot_on_map();
         self.peers_on_map();
-        self.groups_act();
+        self.pgs_act();
         self.settle();
         // Groups that were just created have members of their own.
         self.peers_on_map();
@@ -575,7 +574,7 @@ impl Osd {
 
     /// Groups of this OSD, for tests and diagnostics.
     pub fn groups(&self) -> impl Iterator<Item = &Pg> {
-        self.groups.values().map(|group| &group.pg)
+        self.pgs.values().map(|group| &group.pg)
     }
 }
 

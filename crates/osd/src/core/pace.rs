@@ -100,7 +100,7 @@ impl Osd {
     fn end_turn_if_over(&mut self) {
         let now_us = self.now.steady.0;
         let is_over = |turn: &mut Turn| {
-            let group = self.groups.get(&turn.pgid);
+            let group = self.pgs.get(&turn.pgid);
             turn.objects.retain(|object| group.is_some_and(|group| group.pg.is_moving(object)));
             turn.objects.is_empty() || now_us >= turn.began_us + TURN_MAX_US
         };
@@ -122,7 +122,7 @@ impl Osd {
         let may_hurry = !self.reserver.is_held(Reservation::RemoteBackfill);
         let mut has_begun_to_restore = false;
         for (pgid, object, piece) in std::mem::take(&mut self.pace.waiting) {
-            let Some(group) = self.groups.get(&pgid) else { continue };
+            let Some(group) = self.pgs.get(&pgid) else { continue };
             let is_urgent = group.pg.is_waited_for(&object) || !group.pg.is_serving();
             if has_clients && !is_urgent {
                 let restores = may_hurry && group.pg.is_restoring(&object);
@@ -162,7 +162,7 @@ impl Osd {
     fn begin_piece(&mut self, pgid: PgId, piece: Piece) {
         match piece {
             Piece::Read { token, query } => self.ask(pgid, query, Asked::Object { pgid, token }),
-            Piece::Pull { to, message } => self.send_to_group(pgid, to, *message),
+            Piece::Pull { to, message } => self.send_to_pg(pgid, to, *message),
         }
     }
 

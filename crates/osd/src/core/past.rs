@@ -25,7 +25,7 @@ impl Osd {
         let Some(oldest) = self.maps.oldest_view() else { return };
         let mut joining: BTreeSet<(Epoch, PgId)> = BTreeSet::new();
         for pgid in groups {
-            if let Some(group) = self.groups.get(&pgid) {
+            if let Some(group) = self.pgs.get(&pgid) {
                 joining.insert((group.pg.first_map_needed().max(oldest.epoch), pgid));
             }
         }
@@ -36,8 +36,8 @@ impl Osd {
     }
 
     /// Delivers new maps to all groups. `restart`: first known epoch, if earlier ones were forgotten.
-    pub(super) fn groups_on_maps(&mut self, restart: Option<Epoch>) {
-        let all = self.groups.keys().copied();
+    pub(super) fn pgs_on_maps(&mut self, restart: Option<Epoch>) {
+        let all = self.pgs.keys().copied();
         let newest = match (restart, self.view.take()) {
             (None, Some(view)) => {
                 let all = all.collect();
@@ -52,7 +52,7 @@ impl Osd {
         };
         debug_assert!(self.maps.current().is_some_and(|map| newest.is_of(map)), "{newest:?}");
         self.view = Some(newest);
-        self.remove_groups_without_pool();
+        self.remove_pgs_without_pool();
     }
 
     /// Follows the changes from an epoch to the newest. `here`: groups that know this epoch; `joining`:
@@ -67,7 +67,7 @@ impl Osd {
             while joining.first().is_some_and(|(first, _)| *first <= view.epoch) {
                 let Some((_, pgid)) = joining.pop_first() else { break };
                 let map = self.placement_in(&view, pgid);
-                if let Some(group) = self.groups.get_mut(&pgid) {
+                if let Some(group) = self.pgs.get_mut(&pgid) {
                     (group.map, group.followed_from, group.handover) = (map, view.epoch, None);
                     here.insert(pgid);
                 }
@@ -81,14 +81,14 @@ impl Osd {
                 Moved::Nobody => {}
                 Moved::Only(some) => {
                     let moved = here.iter().filter(|pgid| some.contains(&view.ancestor(**pgid)));
-                    moved.for_each(|pgid| self.group_on_epoch(*pgid, &view, &before));
+                    moved.for_each(|pgid| self.pg_on_epoch(*pgid, &view, &before));
                 }
-                Moved::Everybody => here.iter().for_each(|pgid| self.group_on_epoch(*pgid, &view, &before)),
+                Moved::Everybody => here.iter().for_each(|pgid| self.pg_on_epoch(*pgid, &view, &before)),
             }
             self.to_place.add(moved);
         }
         for pgid in here {
-            let Some(map) = self.groups.get_mut(&pgid).and_then(|group| group.map.as_mut()) else { continue };
+            let Some(map) = self.pgs.get_mut(&pgid).and_then(|group| group.map.as_mut()) else { continue };
             map.epoch = view.epoch;
             map.osds = Arc::clone(view.states());
             let map = map.clone();
@@ -104,10 +104,10 @@ impl Osd {
     }
 
     /// Handles an epoch that may have moved a group. If it has, the group gets the map of its previous state.
-    fn group_on_epoch(&mut self, pgid: PgId, view: &View, before: &Arc<BTreeMap<OsdId, OsdState>>) {
+    fn pg_on_epoch(&mut self, pgid: PgId, view: &View, before: &Arc<BTreeMap<OsdId, OsdState>>) {
         let new = self.placement_in(view, pgid);
         let whoami = self.whoami();
-        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        let Some(group) = self.pgs.get_mut(&pgid) else { return };
         if let (Some(old), Some(new)) = (&group.map, &new)
             && new.is_same_interval(old)
         {

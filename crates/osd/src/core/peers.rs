@@ -438,7 +438,7 @@ impl Peers {
             PeerMessage::Hello { link, from, up_from, to } if !was_greeted => {
                 self.greeted(now, conn, osd, (link, (from, up_from), to), left, out);
             }
-            PeerMessage::Group { seq, pgid, message } if was_greeted => {
+            PeerMessage::Pg { seq, pgid, message } if was_greeted => {
                 let numbered = (message.body.lane(), seq, super::space::credit::Price::of(&message));
                 return Some(Incoming {
                     from: self.receive_numbered(now, conn, numbered, may_come, out)?,

@@ -62,7 +62,7 @@ impl Osd {
         let stat = OsdStat {
             total_bytes: self.fullness.usage().total_bytes(),
             used_bytes: self.fullness.usage().used_bytes(),
-            pgs: (self.groups.len() + self.pgs_with_shards_only()) as u32,
+            pgs: (self.pgs.len() + self.pgs_with_shards_only()) as u32,
             slow_ops,
             commit_us: self.store_waits.mean_commit_us(self.now.steady.0),
             damaged_objects: self.damaged_objects,
@@ -94,7 +94,7 @@ impl Osd {
     }
 }
 
-fn report(group: &super::group::Group, has_blocked_op: bool) -> Option<PgReport> {
+fn report(group: &super::hosted_pg::HostedPg, has_blocked_op: bool) -> Option<PgReport> {
     let (stats, map) = (group.pg.stats()?, group.map.as_ref()?);
     let Tally { objects, bytes, .. } = group.pg.info().tally.at_least_zero();
     // The tally may come from another OSD, so the number of objects can be anything.

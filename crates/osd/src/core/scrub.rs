@@ -143,7 +143,7 @@ impl Osd {
 
     /// Interval of a group that is led here and serves.
     fn interval_of(&self, pgid: PgId) -> Option<Epoch> {
-        let group = self.groups.get(&pgid).filter(|group| group.pg.is_serving())?;
+        let group = self.pgs.get(&pgid).filter(|group| group.pg.is_serving())?;
         self.leads(pgid).then(|| group.pg.info().history.same_interval_since)
     }
 
@@ -158,7 +158,7 @@ impl Osd {
         while let Some(pgid) = due.pop() {
             let has_shards = self.has_shards(pgid);
             let must_wait = has_shards && !self.scrubs.is_requested(pgid) && self.is_scrubbing_shards();
-            let Some(group) = self.groups.get_mut(&pgid) else { continue };
+            let Some(group) = self.pgs.get_mut(&pgid) else { continue };
             let is_first = group.scrub_place.is_none();
             if is_first && must_wait {
                 continue;
@@ -194,7 +194,7 @@ impl Osd {
         let Some(map) = self.maps.current() else { return Vec::new() };
         let is_off = map.flags.has(OsdFlag::NoScrub) || map.flags.has(OsdFlag::NoDeepScrub);
         let wall = self.now.wall;
-        let led = self.groups.iter().filter(|(pgid, _)| {
+        let led = self.pgs.iter().filter(|(pgid, _)| {
             self.interval_of(**pgid).is_some() && self.has_all_copies(**pgid) && !self.awaits_handover(**pgid)
         });
         let ranked = led.filter_map(|(pgid, group)| {
@@ -216,14 +216,14 @@ impl Osd {
 
     /// Whether a group is clean, and has all its shards.
     fn has_all_copies(&self, pgid: PgId) -> bool {
-        let stats = self.groups.get(&pgid).and_then(|group| group.stats.as_ref());
+        let stats = self.pgs.get(&pgid).and_then(|group| group.stats.as_ref());
         stats.is_some_and(|stats| stats.state.clean)
             && self.maps.current().is_some_and(|map| map.used_shard_sets(pgid).all(|set| set.is_whole(map)))
     }
 
     /// Takes a page of the scrub of a group's shards. Returns the pause before the next one, microseconds.
     pub(super) fn shards_scrubbed(&mut self, pgid: PgId, page: &Progress) -> u64 {
-        let place = self.groups.get_mut(&pgid).and_then(|group| group.scrub_place.as_mut());
+        let place = self.pgs.get_mut(&pgid).and_then(|group| group.scrub_place.as_mut());
         if let Some(place) = place.filter(|place| place.is_at_shards) {
             *place = ScrubPlace { is_at_shards: page.next.is_some(), after: page.next.clone() };
         }
@@ -256,7 +256,7 @@ impl Osd {
             Scrubbed::All => {
                 // A scrub that was running when an operator asked for another does not answer that.
                 if self
-                    .groups
+                    .pgs
                     .get_mut(&pgid)
                     .and_then(|group| group.scrub_place.take_if(|place| !place.is_at_shards))
                     .is_some()
@@ -268,7 +268,7 @@ impl Osd {
                 return;
             }
         };
-        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        let Some(group) = self.pgs.get_mut(&pgid) else { return };
         group.scrub.objects += 1;
         if group.pg.is_scrubbed_in_turn(&object)
             && let Some(place) = group.scrub_place.as_mut().filter(|place| !place.is_at_shards)
@@ -328,10 +328,10 @@ impl Osd {
                 self.scrubs.wake_at = Some(self.now.steady);
             }
             if self.scrubs.requested.insert(pgid) {
-                self.groups.get_mut(&pgid)?.scrub_place = None;
+                self.pgs.get_mut(&pgid)?.scrub_place = None;
             }
         }
-        let group = self.groups.get(&pgid)?;
+        let group = self.pgs.get(&pgid)?;
         let ScrubResult { objects, damaged, copies } = &group.scrub;
         let copy = |(object, osd): &(ObjectKey, Option<OsdId>)| DamagedCopy {
             object: (**object).clone(),

@@ -80,8 +80,10 @@ impl StoreWaits {
         self.last_query += 1;
         let token = QueryToken(self.last_query);
         // Listings and scrubs are not watched for time-outs: they may read a lot and take long.
-        if matches!(asked, Asked::Plain { .. } | Asked::Reads { .. } | Asked::Object { .. } | Asked::Shelf(_))
-        {
+        if matches!(
+            asked,
+            Asked::FastRead { .. } | Asked::Reads { .. } | Asked::Object { .. } | Asked::Shelf(_)
+        ) {
             self.reads.push_back((token, self.ran));
         }
         self.queries.insert(token, asked);

@@ -109,7 +109,7 @@ impl Osd {
             let Some(old) = old.filter(|old| old.snap_removed_at != pool.snap_removed_at) else { continue };
             let (removed, old) = (self.removed_snaps(pool), self.removed_snaps(old));
             let new: Vec<SnapId> = removed.beyond(&old).take(DUE_MAX + 1).collect();
-            for (_, group) in self.groups.iter_mut().filter(|(pgid, _)| pgid.pool == *id) {
+            for (_, group) in self.pgs.iter_mut().filter(|(pgid, _)| pgid.pool == *id) {
                 new.iter().for_each(|snap| group.backlog.add(*snap));
             }
         }
@@ -118,7 +118,7 @@ impl Osd {
     /// Notes a transaction that changes clones or their entries.
     pub(super) fn clones_change(&mut self, pgid: PgId, token: PersistToken, change: &IndexChange) {
         let pool = self.maps.current().and_then(|map| map.pools.get(&pgid.pool));
-        let (Some(group), Some(pool)) = (self.groups.get_mut(&pgid), pool) else { return };
+        let (Some(group), Some(pool)) = (self.pgs.get_mut(&pgid), pool) else { return };
         group.backlog.pending = Some(token);
         // Recovery brings clones whose snapshots were removed long ago.
         for (snap, _) in change.add.iter().filter(|(snap, _)| pool.removed_snaps.contains(*snap)) {
@@ -136,11 +136,11 @@ impl Osd {
         if self.trims.look_at.take_if(|at| *at <= self.now.steady).is_none() || self.trims.turn.is_some() {
             return;
         }
-        let mut order: Vec<PgId> = self.groups.keys().copied().collect();
+        let mut order: Vec<PgId> = self.pgs.keys().copied().collect();
         let had_turn = order.partition_point(|pgid| Some(*pgid) <= self.trims.last);
         order.rotate_left(had_turn);
         for pgid in order {
-            let (Some(conditions), Some(group)) = (self.trim_conditions(pgid), self.groups.get_mut(&pgid))
+            let (Some(conditions), Some(group)) = (self.trim_conditions(pgid), self.pgs.get_mut(&pgid))
             else {
                 continue;
             };
@@ -160,7 +160,7 @@ impl Osd {
 
     /// `None` if the pool has never had a snapshot.
     fn trim_conditions(&self, pgid: PgId) -> Option<Conditions> {
-        let (map, group, usage) = (self.maps.current()?, self.groups.get(&pgid)?, self.fullness.usage());
+        let (map, group, usage) = (self.maps.current()?, self.pgs.get(&pgid)?, self.fullness.usage());
         let pool = map.pools.get(&pgid.pool).filter(|pool| pool.snap_seq != SnapId(0))?;
         let is_space_short = map.flags.has(OsdFlag::Full)
             || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
@@ -199,7 +199,7 @@ impl Osd {
     pub(super) fn clones_found(&mut self, number: u64, answer: QueryAnswer) {
         let Some(turn) = self.trims.turn.as_mut().filter(|_| number == self.trims.turns) else { return };
         let (pgid, now) = (turn.pgid, self.now.steady);
-        let Some(group) = self.groups.get_mut(&pgid).filter(|group| is_active(&group.pg)) else {
+        let Some(group) = self.pgs.get_mut(&pgid).filter(|group| is_active(&group.pg)) else {
             return self.trims.end_turn(pgid, now);
         };
         let QueryAnswer::Clones(Some(ClonePage { mut clones, next })) = answer else {
@@ -237,7 +237,7 @@ impl Osd {
         let is_up = self.is_up();
         let Some(turn) = &mut self.trims.turn else { return };
         let (pgid, now) = (turn.pgid, self.now.steady);
-        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        let Some(group) = self.pgs.get_mut(&pgid) else { return };
         while let Some(clone) = turn.clones.pop_front() {
             if is_up && group.pg.is_serving() && group.pg.may_delete(&clone) {
                 let op = self.check_clone(pgid, &clone).map(|op| (op, clone.snap));
@@ -286,7 +286,7 @@ impl Osd {
     /// Executes the check of a clone: deletes it if none of its snapshots exists any more.
     pub(super) fn execute_trim(&mut self, id: OpId) {
         let Some(op) = self.ops.get(&id) else { return };
-        let (Some(group), Some(map)) = (self.groups.get_mut(&op.pgid), self.maps.current()) else { return };
+        let (Some(group), Some(map)) = (self.pgs.get_mut(&op.pgid), self.maps.current()) else { return };
         let clone = ObjectKey::new(op.request.object.clone());
         if !group.pg.may_delete(&clone) {
             return self.executed(id, Outcome::Lacks(clone));
@@ -318,7 +318,7 @@ impl Osd {
     pub(super) fn trim_done(&mut self, id: OpId, is_done: bool) {
         let Some(turn) = &mut self.trims.turn else { return };
         let Some((_, snap)) = turn.op.take_if(|(op, _)| *op == id) else { return };
-        if !is_done && let Some(group) = self.groups.get_mut(&turn.pgid) {
+        if !is_done && let Some(group) = self.pgs.get_mut(&turn.pgid) {
             group.backlog.retry(snap, RETRY_MS);
         }
         self.continue_turn();

@@ -6,7 +6,7 @@ use super::client::{Remembered, no_output};
 use super::effect::Query;
 use super::event::QueryAnswer;
 use super::execute::Asked;
-use super::group::Group;
+use super::hosted_pg::HostedPg;
 use super::view::Moved;
 use super::{ConnId, Effect, Osd};
 use crate::object::{Circumstances, ObjectState, ReadNeeded, ReadResult, Sender, revert};
@@ -63,7 +63,7 @@ impl Osd {
             return Some(request);
         }
         let epoch = self.maps.epoch();
-        let state = self.groups.get(&request.pg).map(|group| group.pg.state());
+        let state = self.pgs.get(&request.pg).map(|group| group.pg.state());
         if !self.leads(request.pg) {
             self.refuse(conn, &request, ErrorCode::STALE, epoch);
         } else if state != Some(State::Active) {
@@ -80,7 +80,7 @@ impl Osd {
         let Some(OpKind::ListUnfound { after, max }) = request.ops.first().map(|op| &op.kind) else { return };
         let max = (*max).clamp(1, OMAP_ENTRIES_MAX) as usize;
         let witnesses = self.witnesses(request.pg);
-        let Some(group) = self.groups.get(&request.pg) else { return };
+        let Some(group) = self.pgs.get(&request.pg) else { return };
         let after = after.as_ref().map(|after| ObjectKey::new((**after).clone()));
         let mut page: Vec<UnfoundObject> = Vec::new();
         for (object, need) in group.pg.unfound(after.as_ref()).take(max + 1) {
@@ -124,7 +124,7 @@ impl Osd {
     ) {
         let pgid = request.pg;
         let witnesses = self.witnesses(pgid);
-        let Some(group) = self.groups.get(&pgid) else { return };
+        let Some(group) = self.pgs.get(&pgid) else { return };
         let is_known = group.pg.log().find_request(&request.request).is_some();
         let objects: BTreeSet<ObjectKey> =
             group.pg.unfound(None).take(GIVEN_UP_MAX).map(|(object, _)| object.clone()).collect();
@@ -183,7 +183,7 @@ impl Osd {
         // After a new interval, the operator has an answer already.
         let Some(op) = self.ops.get(&reversion.op) else { return };
         let pool = self.maps.current().and_then(|map| map.pools.get(&op.pgid.pool));
-        let (Some(group), Some(pool)) = (self.groups.get(&op.pgid), pool) else { return };
+        let (Some(group), Some(pool)) = (self.pgs.get(&op.pgid), pool) else { return };
         let (pg, len) = (op.pgid, revert_of(&op.request).and_then(|revert| revert.len));
         let around = Circumstances { pg, stamp: self.stamp(group), len, removed: &pool.removed_snaps };
         let (reverted, result) = match base.and_then(|state| revert(reversion, state, &around)) {
@@ -204,8 +204,8 @@ impl Osd {
 
     /// Lets groups recover what is left of damaged objects, if no other OSD may have a copy.
     pub(super) fn salvage_unfound(&mut self) {
-        let may_have_parts = |(pgid, group): (&PgId, &Group)| group.pg.may_have_parts().then_some(*pgid);
-        let damaged: Vec<PgId> = self.groups.iter().filter_map(may_have_parts).collect();
+        let may_have_parts = |(pgid, group): (&PgId, &HostedPg)| group.pg.may_have_parts().then_some(*pgid);
+        let damaged: Vec<PgId> = self.pgs.iter().filter_map(may_have_parts).collect();
         for pgid in damaged {
             if self.witnesses(pgid).iter().all(|(_, witness)| *witness == Witness::Asked) {
                 self.tell(pgid, PgEvent::SalvageUnfound);
@@ -215,7 +215,7 @@ impl Osd {
 
     /// OSDs that may have the group's unfound objects.
     fn witnesses(&mut self, pgid: PgId) -> Vec<(OsdId, Witness)> {
-        let Some(group) = self.groups.get(&pgid) else { return Vec::new() };
+        let Some(group) = self.pgs.get(&pgid) else { return Vec::new() };
         if group.pg.unfound_count() == 0 && !group.pg.depends_on_others() {
             return Vec::new();
         }
@@ -223,11 +223,11 @@ impl Osd {
         let interval = group.pg.info().history.same_interval_since;
         if group.had_copy.as_ref().is_none_or(|(of, _)| *of != interval) {
             let had_copy = self.had_copy(pgid);
-            if let Some(group) = self.groups.get_mut(&pgid) {
+            if let Some(group) = self.pgs.get_mut(&pgid) {
                 group.had_copy = Some((interval, had_copy));
             }
         }
-        let group = self.groups.get(&pgid);
+        let group = self.pgs.get(&pgid);
         let had_copy = group.and_then(|group| Some((group, &group.had_copy.as_ref()?.1)));
         had_copy.map(|(group, had_copy)| group.pg.witnesses(had_copy)).unwrap_or_default()
     }

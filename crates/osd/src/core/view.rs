@@ -68,7 +68,7 @@ impl Moved {
 }
 
 /// New values by group; `None` removes the value.
-type ByGroup<T> = Vec<(PgId, Option<T>)>;
+type ByPg<T> = Vec<(PgId, Option<T>)>;
 
 /// Change from one epoch to the next.
 #[derive(Default)]
@@ -78,10 +78,10 @@ pub(super) struct Change {
     osds: Vec<(OsdId, Option<(placement::OsdState, OsdState)>)>,
     up_thru: Vec<(OsdId, Epoch)>,
     weights: Vec<(OsdId, Weight)>,
-    pg_temp: ByGroup<Vec<i32>>,
-    primary_temp: ByGroup<OsdId>,
-    upmap: ByGroup<Vec<i32>>,
-    upmap_items: ByGroup<Vec<(i32, i32)>>,
+    pg_temp: ByPg<Vec<i32>>,
+    primary_temp: ByPg<OsdId>,
+    upmap: ByPg<Vec<i32>>,
+    upmap_items: ByPg<Vec<(i32, i32)>>,
 }
 
 impl fmt::Debug for Change {
@@ -262,7 +262,7 @@ impl View {
         self.pools.contains_key(&pool)
     }
 
-    pub fn has_group(&self, pgid: PgId) -> bool {
+    pub fn has_pg(&self, pgid: PgId) -> bool {
         self.pools.get(&pgid.pool).is_some_and(|pool| pgid.seed < pool.placement.pg_num)
     }
 

@@ -356,7 +356,7 @@ impl Osd {
     /// Removes an expired watch, unless that is already in progress.
     fn expire_watch(&mut self, place: &Place, id: WatchId) {
         let (pgid, object) = place;
-        let Some(group) = self.groups.get(pgid) else { return };
+        let Some(group) = self.pgs.get(pgid) else { return };
         let is_serving = group.pg.is_serving() && !self.ceph.is_paused(SessionId(id.0));
         let Some(watch) = self.watches.get(place, id) else { return };
         let (addr, ending) = (watch.addr, watch.ending);

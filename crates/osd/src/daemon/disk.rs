@@ -181,7 +181,7 @@ impl Disk {
                     events.push_back(Event::Usage(usage.within(self.store.room_bytes())))
                 }
                 StoreCompletion::Sweep(pgid, Some(next)) => self.commit((next, Purpose::Removal(pgid))),
-                StoreCompletion::Sweep(pgid, None) => events.push_back(Event::GroupRemoved { pgid }),
+                StoreCompletion::Sweep(pgid, None) => events.push_back(Event::PgRemoved { pgid }),
                 StoreCompletion::Failed(why) => return Err(why),
             }
         }
@@ -190,8 +190,8 @@ impl Disk {
 
     fn committed(&mut self, events: &mut VecDeque<Event>) {
         match (self.writes.pop_front().expect("each transaction has a purpose"), events.back_mut()) {
-            (Purpose::Group(pgid, token), Some(Event::PersistedAll(all))) => all.push((pgid, token)),
-            (Purpose::Group(pgid, token), _) => {
+            (Purpose::Pg(pgid, token), Some(Event::PersistedAll(all))) => all.push((pgid, token)),
+            (Purpose::Pg(pgid, token), _) => {
                 let mut all = Vec::with_capacity(1 + self.writes.len());
                 all.push((pgid, token));
                 events.push_back(Event::PersistedAll(all));

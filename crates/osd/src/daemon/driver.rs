@@ -408,9 +408,9 @@ impl Shared {
                     end(inner, Err(format!("a change of group {pgid} cannot be carried out: {error}")))
                 }
             },
-            Effect::RemoveGroup { pgid } => match disk.writer.removal(pgid) {
+            Effect::RemovePg { pgid } => match disk.writer.removal(pgid) {
                 Some(write) => disk.commit(write),
-                None => inner.events.push_back(Event::GroupRemoved { pgid }),
+                None => inner.events.push_back(Event::PgRemoved { pgid }),
             },
             Effect::KeepMaps { full, increments, remove_before } => {
                 inner.osd.map().into_iter().for_each(|map| inner.ceph.follow(&increments, map));

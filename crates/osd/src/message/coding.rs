@@ -9,7 +9,7 @@ use cairn_types::{Epoch, PoolId};
 use cairn_wire::{Frame, FrameError, Lane, Payload};
 use serde::{Deserialize, Serialize};
 
-/// A plain write to an object that has shards.
+/// A fast-path write to an object that has shards.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PeerCodedWrite {
     /// The write.

@@ -1,4 +1,4 @@
-//! The stored values of a plain write, as [`super::form`] would encode them. See [`mod@cairn_wire::flat`].
+//! The stored values of a fast-path write, as [`super::form`] would encode them. See [`mod@cairn_wire::flat`].
 
 use super::form::{LEVELS_FROM, VERSION};
 use cairn_pg::{EntryKind, EntryNote, History, LogEntry, PgInfo, Position, Tally};

@@ -1,7 +1,7 @@
 //! Data that belongs to no group: the superblock and the maps, as omap entries of one object. Maps are split
 //! into pieces, since the store limits the length of a value.
 
-use super::{FormError, LoadedGroup, OWN_POOL, PersistError, Writer, form, load_group};
+use super::{FormError, LoadedPg, OWN_POOL, PersistError, Writer, form, load_pg};
 pub use crate::core::KEEP_MAPS_STEP;
 use crate::core::Superblock;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -232,12 +232,12 @@ pub fn load_host<D: Device>(engine: &mut Engine<D>) -> Result<Host, PersistError
             writer.shelves.insert(pgid);
             continue;
         }
-        match load_group(engine, pgid)? {
-            LoadedGroup::Group(group, own) => {
+        match load_pg(engine, pgid)? {
+            LoadedPg::Pg(group, own) => {
                 groups.push(group);
                 writer.groups.insert(pgid, own);
             }
-            LoadedGroup::Litter => removing.push(pgid),
+            LoadedPg::Litter => removing.push(pgid),
         }
     }
     Ok(Host { superblock, maps, groups, writer, removing })

@@ -2,8 +2,8 @@
 //!
 //! | what | where | file |
 //! |---|---|---|
-//! | a group's info and log | journal of the group's collection | `group` |
-//! | a group's missing set, past intervals and remembered requests | omap of one object there | `group` |
+//! | a group's info and log | journal of the group's collection | `pg` |
+//! | a group's missing set, past intervals and remembered requests | omap of one object there | `pg` |
 //! | a group's clone index | omap of another object there | `clone_index` |
 //! | shards | a collection for each shelf | `shelves` |
 //! | the superblock | omap of one object in a collection of no pool | `host` |
@@ -22,8 +22,8 @@ mod duplicates;
 mod export;
 mod flat;
 mod form;
-mod group;
 mod host;
+mod pg;
 mod scrub;
 mod shelves;
 mod sizes;
@@ -36,10 +36,10 @@ pub use answer::{Answering, Reading, Step, read_result, sweep};
 pub use clones::{CloneStore, find_clones};
 pub use export::ExportedMaps;
 pub use form::FormError;
-pub use group::{GroupWriter, LoadedGroup, begin_removal, load_group, meta_object, step_bytes};
 pub use host::{
     HOST, Host, KEEP_MAPS_STEP, MapsKept, create_host, load_host, maps_transaction, read_maps, superblock_op,
 };
+pub use pg::{LoadedPg, PgWriter, begin_removal, load_pg, meta_object, step_bytes};
 pub use sizes::sizes;
 pub use usage::look;
 pub use writer::{Purpose, Writer};
@@ -69,7 +69,7 @@ pub enum PersistError {
     #[error(
         "group {pgid} in the store contradicts itself: {why}; destroy the OSD and let it be filled again"
     )]
-    Group {
+    Pg {
         /// Group with the contradiction.
         pgid: PgId,
         /// Description of the contradiction.

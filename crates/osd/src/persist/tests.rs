@@ -44,8 +44,8 @@ fn ask<T: Send + 'static>(
     answer.recv().unwrap().unwrap()
 }
 
-fn load(store: &Store) -> Result<LoadedGroup, PersistError> {
-    ask(store, |engine| load_group(engine, PG))
+fn load(store: &Store) -> Result<LoadedPg, PersistError> {
+    ask(store, |engine| load_pg(engine, PG))
 }
 
 fn object(n: u32) -> ObjectKey {
@@ -215,7 +215,7 @@ proptest! {
         let path = made(&dir);
         let mut store = open(&path);
         let mut model = PersistedPg::new(PgInfo::new(PG, Epoch(1), Epoch(1)));
-        let mut writer = GroupWriter::new(PG);
+        let mut writer = PgWriter::new(PG);
         for (step, (parts, reopen)) in script.iter().enumerate() {
             let txn = transaction(&model, step as u32 + 2, parts);
             let mut out = Transaction::default();
@@ -227,25 +227,25 @@ proptest! {
                 store.close().unwrap();
                 store = open(&path);
                 match load(&store).unwrap() {
-                    LoadedGroup::Group(loaded, continued) => {
+                    LoadedPg::Pg(loaded, continued) => {
                         writer = continued;
                         prop_assert_eq!(&loaded, &model);
                     }
-                    LoadedGroup::Litter => panic!("the group is there"),
+                    LoadedPg::Litter => panic!("the group is there"),
                 }
             }
         }
         store.close().unwrap();
         match load(&open(&path)).unwrap() {
-            LoadedGroup::Group(loaded, _) => prop_assert_eq!(loaded, model),
-            LoadedGroup::Litter => panic!("the group is there"),
+            LoadedPg::Pg(loaded, _) => prop_assert_eq!(loaded, model),
+            LoadedPg::Litter => panic!("the group is there"),
         }
     }
 }
 
 #[test]
 fn an_ordinary_write_adds_one_entry_to_the_journal() {
-    let mut writer = GroupWriter::new(PG);
+    let mut writer = PgWriter::new(PG);
     let mut model = PersistedPg::new(PgInfo::new(PG, Epoch(1), Epoch(1)));
     for epoch in 2..12 {
         let txn = transaction(&model, epoch, &[Part::Append(1, 1)]);
@@ -268,7 +268,7 @@ fn a_removed_group_is_litter_until_it_is_swept_out() {
     let store = open(&path);
     let model = PersistedPg::new(PgInfo::new(PG, Epoch(1), Epoch(1)));
     let mut out = Transaction::default();
-    let mut writer = GroupWriter::new(PG);
+    let mut writer = PgWriter::new(PG);
     writer.begin(&mut out);
     writer.write(&transaction(&model, 2, &[Part::Append(1, 1)]), &mut out);
     out.ops.push(cairn_store::Op::edit(PG, object(1), cairn_store::Edit::Touch));
@@ -276,7 +276,7 @@ fn a_removed_group_is_litter_until_it_is_swept_out() {
     store.commit(begin_removal(PG)).unwrap();
     store.close().unwrap();
     let store = open(&path);
-    assert!(matches!(load(&store).unwrap(), LoadedGroup::Litter));
+    assert!(matches!(load(&store).unwrap(), LoadedPg::Litter));
 }
 
 fn superblock(born: Option<u32>) -> Superblock {
@@ -371,7 +371,7 @@ fn what_an_object_that_is_gone_has_is_not_answered_as_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&made(&dir));
     let mut out = Transaction::default();
-    GroupWriter::new(PG).begin(&mut out);
+    PgWriter::new(PG).begin(&mut out);
     store.commit(out).unwrap();
     let needed = [
         ReadNeeded::Extents { offset: 0, len: 10 },

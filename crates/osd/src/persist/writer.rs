@@ -1,6 +1,6 @@
 //! Transactions for all that the core stores.
 
-use super::{GroupWriter, MapsKept, begin_removal, maps_transaction, superblock_op};
+use super::{MapsKept, PgWriter, begin_removal, maps_transaction, superblock_op};
 use crate::core::LoggedWrite;
 use crate::core::Superblock;
 use crate::object::BadChange;
@@ -17,7 +17,7 @@ const MAPS_STEP_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     /// A group's transaction. The core waits for it.
-    Group(PgId, PersistToken),
+    Pg(PgId, PersistToken),
     /// The superblock. The core waits for it.
     Superblock,
     /// Maps. Nothing waits for them.
@@ -32,7 +32,7 @@ pub enum Purpose {
 #[derive(Debug, Default)]
 pub struct Writer {
     /// Writers that continue the stored groups.
-    pub groups: BTreeMap<PgId, GroupWriter>,
+    pub groups: BTreeMap<PgId, PgWriter>,
     /// Index of the stored maps.
     pub maps: MapsKept,
     /// Memory for log entries until the store has made a checkpoint.
@@ -47,15 +47,15 @@ impl Writer {
     /// # Errors
     /// Fails if the transaction has an invalid change. The copies would then differ, so the process must end.
     pub fn group(&mut self, pgid: PgId, txn: &PgTransaction) -> Result<(Transaction, Purpose), BadChange> {
-        let writer = self.groups.entry(pgid).or_insert_with(|| GroupWriter::new(pgid));
-        Ok((writer.transaction(txn)?, Purpose::Group(pgid, txn.token)))
+        let writer = self.groups.entry(pgid).or_insert_with(|| PgWriter::new(pgid));
+        Ok((writer.transaction(txn)?, Purpose::Pg(pgid, txn.token)))
     }
 
-    /// Transaction of a plain write.
+    /// Transaction of a fast-path write.
     pub fn fast_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
         let (pgid, token) = (write.pg_info.pgid, write.token);
-        let writer = self.groups.entry(pgid).or_insert_with(|| GroupWriter::new(pgid));
-        (Change::Plain(writer.fast_write(write, &mut self.arena)), Purpose::Group(pgid, token))
+        let writer = self.groups.entry(pgid).or_insert_with(|| PgWriter::new(pgid));
+        (Change::Fast(writer.fast_write(write, &mut self.arena)), Purpose::Pg(pgid, token))
     }
 
     /// Replaces the superblock.

@@ -38,7 +38,7 @@ fn payload_of(body: &mut Body) -> Option<&mut Payload> {
 pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessage> {
     let checked = |message| from_frame(Lane::Client, to_frame(message).ok()?).ok();
     let (seq, pgid, message) = match message {
-        PeerMessage::Group { seq, pgid, message } => (seq, pgid, message),
+        PeerMessage::Pg { seq, pgid, message } => (seq, pgid, message),
         PeerMessage::Write { seq, header, data, coded } => {
             let header = garble(header, |bound| rng.below(bound))?;
             return checked(PeerMessage::Write {
@@ -62,13 +62,13 @@ pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessag
         *slot = bulk;
     }
     let lane = changed.body.lane();
-    from_frame(lane, to_frame(PeerMessage::Group { seq: *seq, pgid: *pgid, message: changed }).ok()?).ok()
+    from_frame(lane, to_frame(PeerMessage::Pg { seq: *seq, pgid: *pgid, message: changed }).ok()?).ok()
 }
 
 /// Number, group and general form of a message for a group. Of several replies it returns the first.
 fn general(message: &PeerMessage) -> Option<(u64, cairn_types::PgId, cairn_pg::Message)> {
     match message {
-        PeerMessage::Group { seq, pgid, message } => Some((*seq, *pgid, message.clone())),
+        PeerMessage::Pg { seq, pgid, message } => Some((*seq, *pgid, message.clone())),
         PeerMessage::Write { seq, header, data, coded } => {
             Some((*seq, header.pgid, header.to_message(data.clone(), coded.as_deref())))
         }
@@ -84,7 +84,7 @@ fn general(message: &PeerMessage) -> Option<(u64, cairn_types::PgId, cairn_pg::M
 fn garble_greeting(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessage> {
     let mut below = |bound| rng.below(bound);
     Some(match message.clone() {
-        PeerMessage::Group { .. }
+        PeerMessage::Pg { .. }
         | PeerMessage::Write { .. }
         | PeerMessage::Durable { .. }
         | PeerMessage::Shelf { .. } => return None,

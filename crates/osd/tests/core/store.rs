@@ -570,7 +570,7 @@ pub fn write_of(effect: Effect) -> Result<Write, Box<Effect>> {
     match effect {
         Effect::Persist { pgid, txn, .. } => Ok(Write::Group(pgid, Box::new(txn))),
         Effect::PersistWrite(write) => Ok(Write::Group(write.pg_info.pgid, Box::new(write.into()))),
-        Effect::RemoveGroup { pgid } => Ok(Write::Remove(pgid)),
+        Effect::RemovePg { pgid } => Ok(Write::Remove(pgid)),
         Effect::KeepMaps { full, increments, remove_before } => {
             Ok(Write::Maps { full, increments, remove_before })
         }

@@ -666,7 +666,7 @@ impl World {
             && !self.public_conns.contains(&conn)
             && matches!(
                 message,
-                PeerMessage::Group { .. } | PeerMessage::Write { .. } | PeerMessage::Durable { .. }
+                PeerMessage::Pg { .. } | PeerMessage::Write { .. } | PeerMessage::Durable { .. }
             )
         {
             return self.lose_conns(osd, false);
@@ -723,7 +723,7 @@ impl World {
                     Some(Write::Group(pgid, txn)) => {
                         self.drive(osd, Event::Persisted { pgid, token: txn.token });
                     }
-                    Some(Write::Remove(pgid)) => self.drive(osd, Event::GroupRemoved { pgid }),
+                    Some(Write::Remove(pgid)) => self.drive(osd, Event::PgRemoved { pgid }),
                     Some(Write::Superblock(_)) => self.drive(osd, Event::SuperblockSaved),
                     _ => {}
                 }

@@ -518,7 +518,7 @@ impl Pg {
         self.ask_monitors_again();
     }
 
-    pub(crate) fn has_reservation(&self) -> bool {
+    pub(crate) fn has_slot_request(&self) -> bool {
         self.peering.reservation.is_some()
     }
 

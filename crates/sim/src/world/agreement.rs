@@ -52,7 +52,7 @@ impl Agreement {
         let frame = match effect {
             Effect::Reply { reply, payload, .. } => reply_frame(reply, payload.clone()),
             Effect::Send { message: PeerMessage::Write { seq, header, data, coded }, .. } => {
-                to_frame(PeerMessage::Group {
+                to_frame(PeerMessage::Pg {
                     seq: *seq,
                     pgid: header.pgid,
                     message: header.to_message(data.clone(), coded.as_deref()),

@@ -355,7 +355,7 @@ impl Disk {
 
     /// Whether a transaction of the group is not yet durable.
     pub fn is_writing(&self, pgid: PgId) -> bool {
-        self.jobs.values().any(|purpose| matches!(purpose, Purpose::Group(group, _) if *group == pgid))
+        self.jobs.values().any(|purpose| matches!(purpose, Purpose::Pg(group, _) if *group == pgid))
     }
 
     fn is_busy(&self) -> bool {
@@ -438,7 +438,7 @@ impl World {
             let mut all = Vec::new();
             while let Some(Event::Committed { token, result: Ok(()) }) = events.peek()
                 && let Some(node) = self.living_osd(osd, life)
-                && let Some(&Purpose::Group(pgid, persisted)) = node.disk.jobs.get(token)
+                && let Some(&Purpose::Pg(pgid, persisted)) = node.disk.jobs.get(token)
             {
                 node.disk.jobs.remove(token);
                 all.push((pgid, persisted));
@@ -495,7 +495,7 @@ impl World {
             return self.store_failed(osd, &format!("{job:?}: {error}"));
         }
         match job {
-            Purpose::Group(pgid, token) => self.tell_osd(osd, OsdEvent::Persisted { pgid, token }),
+            Purpose::Pg(pgid, token) => self.tell_osd(osd, OsdEvent::Persisted { pgid, token }),
             Purpose::Superblock => self.tell_osd(osd, OsdEvent::SuperblockSaved),
             Purpose::Shelf => self.tell_osd(osd, OsdEvent::ShelfPersisted),
             Purpose::Maps => {}
@@ -516,7 +516,7 @@ impl World {
                 node.disk.commit((transaction, Purpose::Removal(pgid)));
                 self.wake_store(osd);
             }
-            Ok(None) => self.tell_osd(osd, OsdEvent::GroupRemoved { pgid }),
+            Ok(None) => self.tell_osd(osd, OsdEvent::PgRemoved { pgid }),
             Err(error) => self.store_failed(osd, &error.to_string()),
         }
     }

@@ -391,7 +391,7 @@ impl World {
                 }
                 self.wake_store(osd);
             }
-            Effect::RemoveGroup { pgid } => match node.disk.writer.removal(pgid) {
+            Effect::RemovePg { pgid } => match node.disk.writer.removal(pgid) {
                 Some(write) => {
                     node.disk.commit(write);
                     self.wake_store(osd);

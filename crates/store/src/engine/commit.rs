@@ -172,7 +172,7 @@ impl<D: Device> Engine<D> {
                 return;
             }
             let most = self.body_bytes_max();
-            if let Change::Plain(write) = &self.queue[0].change
+            if let Change::Fast(write) = &self.queue[0].change
                 && let Some(plan) = self.state.plan_fast_write(write, most)
             {
                 if self.stage(plan) {
@@ -227,8 +227,8 @@ impl<D: Device> Engine<D> {
             Flush::WithRecord
         };
         let Some(queued) = self.queue.pop_front() else { return false };
-        let plain = if let Change::Plain(write) = &queued.change { Some((&plan, write)) } else { None };
-        let body = match self.apply(&plan.mutations, plain, plan.record_bytes - plan.logged_bytes) {
+        let fast_write = if let Change::Fast(write) = &queued.change { Some((&plan, write)) } else { None };
+        let body = match self.apply(&plan.mutations, fast_write, plan.record_bytes - plan.logged_bytes) {
             Ok(body) => body,
             Err(error) => {
                 self.queue.push_front(queued);
@@ -313,11 +313,11 @@ impl<D: Device> Engine<D> {
             && self.log.has_room_for_all(self.staged_bytes + self.log.record_bytes(body_bytes), longest)
     }
 
-    /// Applies and encodes the next transaction: its mutations, then the rest of a plain write.
+    /// Applies and encodes the next transaction: its mutations, then the rest of a fast-path write.
     fn apply(
         &mut self,
         mutations: &[Mutation],
-        plain: Option<(&Plan, &FastWrite)>,
+        fast_write: Option<(&Plan, &FastWrite)>,
         encoded_bytes: usize,
     ) -> Result<Body, StoreError> {
         let seq = self.last_seq + 1;
@@ -333,7 +333,7 @@ impl<D: Device> Engine<D> {
             body.put(mutation);
             self.state.apply(mutation, seq).map_err(failed)?;
         }
-        if let Some((plan, write)) = plain {
+        if let Some((plan, write)) = fast_write {
             self.state.finish_fast_write(plan, write, &mut body.encoded).map_err(failed)?;
         }
         self.last_seq = seq;

@@ -26,7 +26,7 @@ pub(super) struct FastRead {
 }
 
 impl<D: Device> Engine<D> {
-    /// Starts a read, or returns it if it is not plain.
+    /// Starts a read, or returns it if it needs the general path.
     pub(super) fn start_fast_read(&mut self, token: u64, request: ReadRequest) -> Result<(), ReadRequest> {
         let Some(slots) = self.locate(&request) else { return Err(request) };
         let state = &mut self.state;
@@ -35,7 +35,7 @@ impl<D: Device> Engine<D> {
         let (in_memory, len) = (slots.iter().filter(is_in_memory).count(), request.len as usize);
         if in_memory == 0 && slots.is_sorted_by(|a, b| state.are_adjacent(a.unit, b.unit)) {
             let (offset, since) = (state.content_offset(slots[0].unit), state.read_cache.changes());
-            let read = self.reads.plain.insert(FastRead {
+            let read = self.reads.fast.insert(FastRead {
                 token,
                 request,
                 slots,
@@ -79,7 +79,7 @@ impl<D: Device> Engine<D> {
     /// Takes what the device has returned. The blocks may be damaged, overwritten, or another object's by now.
     pub(super) fn end_fast_read(&mut self, read: usize, mut buf: AlignedBuf) {
         let Some(FastRead { token, request, slots, offset, releases, since }) =
-            self.reads.plain.try_remove(read)
+            self.reads.fast.try_remove(read)
         else {
             return;
         };
@@ -96,7 +96,7 @@ impl<D: Device> Engine<D> {
 
     /// Handles an error of the device. Only reads of single blocks tell which one has failed.
     pub(super) fn fail_fast_read(&mut self, read: usize, error: std::io::Error) {
-        match self.reads.plain.try_remove(read) {
+        match self.reads.fast.try_remove(read) {
             Some(FastRead { token, request, slots, .. }) if slots.len() == 1 => {
                 self.refuse_read(token, &request, slots[0], error);
             }

@@ -56,7 +56,7 @@ pub struct Reads {
     /// Reads that wait for a transaction to become durable, or for a page of the index.
     waiting: Vec<u64>,
     next: u64,
-    pub(super) plain: slab::Slab<super::fast_read::FastRead>,
+    pub(super) fast: slab::Slab<super::fast_read::FastRead>,
 }
 
 #[derive(Debug)]
@@ -131,13 +131,13 @@ impl Piece {
 
 impl Reads {
     pub fn len(&self) -> usize {
-        self.active.len() + self.plain.len()
+        self.active.len() + self.fast.len()
     }
 
     pub fn take_tokens(&mut self) -> Vec<u64> {
         self.waiting.clear();
         let general = std::mem::take(&mut self.active).into_values().map(|active| active.token);
-        general.chain(self.plain.drain().map(|read| read.token)).collect()
+        general.chain(self.fast.drain().map(|read| read.token)).collect()
     }
 }
 

@@ -141,7 +141,7 @@ fn history(seed: u64, form: fn(FastWrite) -> Change) -> Vec<u8> {
 fn a_fast_write_stores_the_same_bytes_as_its_transaction() {
     for seed in 0..4 {
         let general = history(seed, |write| Change::General(write.to_transaction()));
-        assert!(history(seed, Change::Plain) == general, "seed {seed}");
+        assert!(history(seed, Change::Fast) == general, "seed {seed}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! One round of the balancer and the autoscaler.
 
-use super::{Balancing, Groups};
+use super::{Balancing, Pgs};
 use cairn_balance::{Model, Scaling, complete_set, oversized_pools};
 use cairn_core::Steady;
 use cairn_crush::Scratch;
@@ -18,7 +18,7 @@ pub struct Round {
     pub(super) settings: Balancing,
     pub(super) now: Steady,
     pub(super) map: OsdMap,
-    pub(super) groups: Groups,
+    pub(super) groups: Pgs,
     pub(super) stats: BTreeMap<OsdId, OsdStat>,
     pub(super) previous: Planned,
 }
@@ -125,7 +125,7 @@ fn rests_on(replicas: usize, report: &PgReport, state: PgState) -> bool {
 }
 
 /// Finds OSDs for the replicas that CRUSH does not place.
-fn complete_sets(map: &OsdMap, layout: &Layout, groups: &Groups) -> Option<Request> {
+fn complete_sets(map: &OsdMap, layout: &Layout, groups: &Pgs) -> Option<Request> {
     let mut scratch = Scratch::new();
     let complete = |pg| Some((pg, complete_set(map, layout, pg, &mut scratch)?));
     let sets: BTreeMap<_, _> =

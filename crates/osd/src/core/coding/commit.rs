@@ -73,7 +73,7 @@ fn convert(
 impl Osd {
     pub(super) fn begin_commit(&mut self, caller: Caller, pgid: PgId, commit: Box<Commit>) {
         // It would wait for recovery, and clients' reads behind it.
-        if !self.groups.get(&pgid).is_some_and(|group| group.pg.is_everywhere(&commit.seen.object.head())) {
+        if !self.pgs.get(&pgid).is_some_and(|group| group.pg.is_everywhere(&commit.seen.object.head())) {
             return self.reply_to(caller, Reply::Ended(Err(Error::Overtaken)));
         }
         // The request only gives it the order of a blind write.
@@ -98,7 +98,7 @@ impl Osd {
             return self.need(id, smallvec![ReadNeeded::Version { snap }]);
         }
         let (object, stored_version) = (commit.seen.object.clone(), before.version);
-        let group = self.groups.get(&op.pgid).filter(|_| self.is_task_valid(caller.task));
+        let group = self.pgs.get(&op.pgid).filter(|_| self.is_task_valid(caller.task));
         let converted = group.and_then(|group| convert(commit, &op.view, &group.pg, &self.config));
         let is_valid = |change: &Blob| {
             check(change, op.pgid, &[(object.clone(), Some(stored_version))], self.config.record_bytes_max)

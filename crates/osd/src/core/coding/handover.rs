@@ -128,7 +128,7 @@ fn layout(work_queue: &WorkQueue) -> (u8, Option<u16>, Vec<(u16, Epoch)>) {
 
 impl Osd {
     fn other_members(&self, pgid: PgId) -> BTreeSet<OsdId> {
-        let map = self.groups.get(&pgid).and_then(|group| group.map.as_ref());
+        let map = self.pgs.get(&pgid).and_then(|group| group.map.as_ref());
         let members = map.into_iter().flat_map(|map| map.acting.iter().chain(&map.up));
         members.copied().filter(|osd| *osd != self.whoami()).collect()
     }
@@ -145,7 +145,7 @@ impl Osd {
             .get(&pgid)
             .filter(|work_queue| work_queue.is_new && work_queue.basis.settled.is_some())?;
         let members = self.other_members(pgid);
-        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.groups.get_mut(&pgid)?);
+        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.pgs.get_mut(&pgid)?);
         let Some((_, handover)) = &group.handover else {
             match &work_queue.telling.asked {
                 Some((silent, at)) => work_queue.is_new = !silent.is_empty() && now.ms_since(*at) < ASK_MS,
@@ -190,7 +190,7 @@ impl Osd {
     pub(super) fn hand_over(&mut self, pgid: PgId, wants_answer: bool) -> Option<()> {
         let (now, has_bulk_write) = (self.now.steady, self.coding.has_bulk_write(pgid));
         self.is_level_4().then_some(())?;
-        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.groups.get(&pgid)?);
+        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.pgs.get(&pgid)?);
         let is_idle = work_queue.task.is_none() && !has_bulk_write && work_queue.is_released();
         work_queue.telling.stored_at.take_if(|at| is_idle && !wants_answer && now.ms_since(*at) >= QUIET_MS);
         if !wants_answer && (work_queue.is_new || work_queue.basis.settled.is_none()) {
@@ -225,7 +225,7 @@ impl Osd {
         for osd in members {
             self.send_handover(osd, pgid, stamp, HandoverStep::Keep(handover.clone().into(), wants_answer));
         }
-        self.groups.get_mut(&pgid)?.handover = Some((stamp, handover.into()));
+        self.pgs.get_mut(&pgid)?.handover = Some((stamp, handover.into()));
         Some(())
     }
 
@@ -236,7 +236,7 @@ impl Osd {
     ) {
         let work_queue =
             self.coding.work_queues.get_mut(&pgid).filter(|work_queue| work_queue.basis.interval == stamp.0);
-        match (step, self.groups.get_mut(&pgid), work_queue) {
+        match (step, self.pgs.get_mut(&pgid), work_queue) {
             (HandoverStep::Keep(handover, wants_answer), group, _) => {
                 if let Some(group) = group {
                     let is_outdated = stamp.0 < group.pg.info().history.same_interval_since

@@ -190,7 +190,7 @@ impl Osd {
             _ => Reply::Busy,
         };
         let pgid = op.pgid;
-        self.group_replied(id, reply);
+        self.pg_replied(id, reply);
         self.end_backoffs(pgid);
     }
 

@@ -10,7 +10,7 @@ impl Osd {
         self.coding
             .work_queues
             .get(&pgid)?
-            .estimate(self.groups.get(&pgid)?.pg.info().tally.at_least_zero().bytes)
+            .estimate(self.pgs.get(&pgid)?.pg.info().tally.at_least_zero().bytes)
     }
 
     /// What this OSD knows of the erasure coding of a PG that it leads; `None` if that has no shard set.
@@ -60,7 +60,7 @@ impl Osd {
             .current()
             .into_iter()
             .flat_map(|map| map.shards.iter())
-            .filter(|(pgid, _)| !self.groups.contains_key(pgid));
+            .filter(|(pgid, _)| !self.pgs.contains_key(pgid));
         others
             .filter(|(_, sets)| sets.iter().flat_map(ShardSet::osds).any(|osd| osd == self.whoami()))
             .count()

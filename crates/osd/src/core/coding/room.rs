@@ -110,7 +110,7 @@ impl Osd {
     pub(super) fn relieved_by_conversion(&self, map: &OsdMap, pgid: PgId) -> Vec<OsdId> {
         let code = map.pools.get(&pgid.pool).and_then(|pool| pool.coding.code);
         let replicas =
-            self.groups.get(&pgid).and_then(|group| group.map.as_ref()).map_or(&[][..], |pg| &pg.acting);
+            self.pgs.get(&pgid).and_then(|group| group.map.as_ref()).map_or(&[][..], |pg| &pg.acting);
         let wanted = map.shard_sets(pgid).iter().find(|set| Some(set.code) == code);
         let mut relieved = Vec::new();
         for set in map.used_shard_sets(pgid).filter(|set| Some(set.code) != code) {
@@ -179,7 +179,7 @@ impl Osd {
     }
 
     fn has_replica(&self, pgid: PgId) -> bool {
-        let map = self.groups.get(&pgid).and_then(|group| group.map.as_ref());
+        let map = self.pgs.get(&pgid).and_then(|group| group.map.as_ref());
         map.is_some_and(|map| map.acting.contains(&self.whoami()))
     }
 

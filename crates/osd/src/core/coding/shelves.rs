@@ -93,7 +93,7 @@ pub(super) struct Shelves {
 
 impl Osd {
     pub(in crate::core) fn shard_peers(&self, map: &OsdMap) -> impl Iterator<Item = OsdId> {
-        let holders = self.groups.keys().flat_map(|pgid| map.shard_sets(*pgid)).flat_map(ShardSet::osds);
+        let holders = self.pgs.keys().flat_map(|pgid| map.shard_sets(*pgid)).flat_map(ShardSet::osds);
         holders.chain(self.coding.shelves.requesters.iter().copied()).filter(|osd| map.is_up(*osd))
     }
 

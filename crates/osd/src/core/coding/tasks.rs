@@ -123,7 +123,7 @@ impl Osd {
         let setting = Setting {
             sets: self.maps.current().map_or(Vec::new(), |map| map.shard_sets(pgid).to_vec()),
             replicas: self
-                .groups
+                .pgs
                 .get(&pgid)
                 .and_then(|group| group.map.as_ref())
                 .map_or(Vec::new(), |map| map.acting.to_vec()),
@@ -193,7 +193,7 @@ impl Osd {
     }
 
     fn carry_out_call(&mut self, caller: Caller, pgid: PgId, is_urgent: bool, call: Call) {
-        let query = match (call, self.groups.get_mut(&pgid)) {
+        let query = match (call, self.pgs.get_mut(&pgid)) {
             (Call::Shelf(osd, request), _) => return self.ask_shelf(caller, pgid, is_urgent, osd, request),
             (_, None) => return self.reply_to(caller, Reply::Ended(Err(Error::Unavailable))),
             (Call::Read(object, blocks), _) => CodingQuery::Read(object, blocks),
@@ -230,7 +230,7 @@ impl Osd {
     }
 
     pub(super) fn new_generation(&mut self, pgid: PgId) -> Option<Generation> {
-        let group = self.groups.get_mut(&pgid)?;
+        let group = self.pgs.get_mut(&pgid)?;
         let has_epoch = !Canary::NumberWithoutEpoch.is(self.config.coding_canary);
         let interval = if has_epoch { group.pg.info().history.same_interval_since } else { Epoch(0) };
         group.generation = Generation::first(interval).max(Generation(group.generation.0 + 1));
@@ -244,7 +244,7 @@ impl Osd {
 
     /// Polls, so that writes pay nothing for it.
     fn await_barrier(&mut self, barrier @ (caller, pgid, version, since): (Caller, PgId, Version, Steady)) {
-        if self.groups.get(&pgid).is_none_or(|group| group.pg.has_committed(version)) {
+        if self.pgs.get(&pgid).is_none_or(|group| group.pg.has_committed(version)) {
             return self.reply_to(caller, Reply::Ended(Ok(())));
         }
         self.coding.tasks.barriers.push(barrier);
@@ -276,7 +276,7 @@ impl Osd {
         mut request: Box<Request>,
     ) {
         // The holder must know this interval before it takes or lists shards, in order to refuse former primaries.
-        if let (Verb::Put(_) | Verb::List(_), Some(group)) = (&request.verb, self.groups.get(&pgid)) {
+        if let (Verb::Put(_) | Verb::List(_), Some(group)) = (&request.verb, self.pgs.get(&pgid)) {
             request.epoch = request.epoch.max(group.pg.info().history.same_interval_since);
         }
         let info = self.maps.current().and_then(|map| map.osds.get(&osd)).copied();

@@ -73,7 +73,7 @@ impl Osd {
 
     pub(super) fn basis(&self, pgid: PgId) -> Option<Basis> {
         let map = self.maps.current().filter(|map| self.is_up() && self.has_work_queue(map, pgid))?;
-        let pg = &self.groups.get(&pgid)?.pg;
+        let pg = &self.pgs.get(&pgid)?.pg;
         let mut sets = map.shard_sets(pgid).to_vec();
         sets.iter_mut().for_each(|set| set.is_unused = false);
         let has_bug = |bug: Canary| bug.is(self.config.coding_canary) && pg.is_serving();
@@ -104,7 +104,7 @@ impl Osd {
             || coding.urgent_from(map).reached_by(usage.used_bytes(), usage.total_bytes());
         // An absent replica may turn out to be the last one, and would then name shards that a fold has removed.
         let is_replicated = self
-            .groups
+            .pgs
             .get(&pgid)
             .and_then(|group| group.map.as_ref())
             .is_some_and(|pg| pg.acting.len() >= pg.size);
@@ -171,7 +171,7 @@ impl Osd {
     pub(in crate::core) fn give_turns(&mut self) {
         let (now, Some(map)) = (self.now.steady, self.maps.current().cloned()) else { return };
         let led: Vec<PgId> =
-            self.groups.keys().copied().filter(|pgid| self.has_work_queue(&map, *pgid)).collect();
+            self.pgs.keys().copied().filter(|pgid| self.has_work_queue(&map, *pgid)).collect();
         for (_, work_queue) in
             self.coding.work_queues.extract_if(.., |pgid, _| led.binary_search(pgid).is_err())
         {
@@ -231,7 +231,7 @@ impl Osd {
     fn update_work_queue(&mut self, map: &OsdMap, pgid: PgId, led: usize) -> Option<()> {
         let (now, basis, from) = (self.now.steady, self.basis(pgid)?, self.whoami());
         let Conditions { wants_folding, may_change, cold_before, .. } = self.conditions(map, pgid);
-        let pg = &self.groups.get(&pgid)?.pg;
+        let pg = &self.pgs.get(&pgid)?.pg;
         let work_queue =
             self.coding.work_queues.entry(pgid).or_insert_with(|| WorkQueue::new(basis.clone(), pg, now));
         if work_queue.basis != basis {
@@ -239,7 +239,7 @@ impl Osd {
             work_queue.rebase(basis, pg, now);
         }
         self.take_over(pgid);
-        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.groups.get(&pgid)?);
+        let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.pgs.get(&pgid)?);
         let pg = &group.pg;
         work_queue.follow(pg, now);
         work_queue.plan_rebuild(now);
@@ -413,7 +413,7 @@ impl Osd {
     pub(super) fn end_turn(&mut self, pgid: PgId, mut result: Result<Progress, Error>) {
         let (now, has_clients) = (self.now.steady, self.has_active_clients());
         self.coding.turn_by(now);
-        if let (Ok(page), Some(group)) = (&mut result, self.groups.get_mut(&pgid)) {
+        if let (Ok(page), Some(group)) = (&mut result, self.pgs.get_mut(&pgid)) {
             page.damaged.drain(..).for_each(|(object, osd)| group.scrub.note_damaged(object, osd));
             self.coding.allow(pgid.pool, page.folded_bytes / 2);
         }

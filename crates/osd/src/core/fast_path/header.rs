@@ -1,4 +1,4 @@
-//! The forms of a plain write, each with the general form that defines its meaning.
+//! The forms of a fast-path write, each with the general form that defines its meaning.
 
 use crate::core::Amount;
 use crate::core::space::credit::Price;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::sync::Arc;
 
-/// Bytes of a record that suffice for the names and attributes of a plain write.
+/// Bytes of a record that suffice for the names and attributes of a fast-path write.
 const HEAD_BYTES: usize = 1 << 10;
 
 /// All that a replica needs to log and store a write, besides the data.
@@ -128,7 +128,7 @@ impl WriteHeader {
     }
 }
 
-/// A plain write on its way to the store.
+/// A fast-path write on its way to the store.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LoggedWrite {
     /// See [`PgTransaction::token`].

@@ -1,4 +1,4 @@
-//! The fast path: a read or a write of an existing object whose state is cached, in a plain group (`docs/internals/write.md`).
+//! The fast path: a read or a write of an existing object whose state is cached, in a quiet PG (`docs/internals/write.md`).
 //!
 //! It has the same effects as the general path, in the same order, and the simulator compares them. Each step may
 //! decline. The general path then goes on from there, and it alone reports errors.
@@ -47,7 +47,7 @@ impl Osd {
         self.has_fast_path && self.todo.is_empty()
     }
 
-    /// Starts an operation that was just registered, if it is plain. Returns whether it has.
+    /// Starts an operation that was just registered, if it fits the fast path. Returns whether it has.
     pub(super) fn start_fast_path(&mut self, pgid: PgId, op: &ClientOp, is_for_replica: bool) -> bool {
         use cairn_wire::op::OpKind::{Read, SparseRead, Write, WriteFull};
 

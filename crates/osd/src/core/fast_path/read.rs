@@ -1,4 +1,4 @@
-//! A plain read: one range of an object's head.
+//! A fast-path read: one range of an object's head.
 
 use crate::core::client::{Answer, Op, Remembered};
 use crate::core::execute::Asked;
@@ -11,7 +11,7 @@ use cairn_wire::op::{OpKind, OpOutput, OpResult};
 use cairn_wire::{BLOCK_LEN, ErrorCode, Segment};
 use smallvec::smallvec;
 
-/// Offset and length of the data that a plain read returns.
+/// Offset and length of the data that a fast-path read returns.
 fn range(op: &Op, state: &ObjectState) -> Option<(u64, u64)> {
     let [cairn_wire::op::Op { kind: OpKind::Read { offset, len }, .. }] = op.request.ops[..] else {
         return None;
@@ -32,7 +32,7 @@ impl Osd {
         is_for_replica: bool,
     ) -> Option<()> {
         self.may_take_fast_path().then_some(())?;
-        let (op, group) = (self.ops.get(&ordered.id)?, self.groups.get_mut(&pgid)?);
+        let (op, group) = (self.ops.get(&ordered.id)?, self.pgs.get_mut(&pgid)?);
         let state = self.cache.get(pgid, &op.object)?;
         let (offset, len) = range(op, state)?;
         if group.is_unstable(&op.object) || !group.pg.begin_fast_read(self.now, ordered, is_for_replica) {
@@ -40,7 +40,7 @@ impl Osd {
         }
         let needed = smallvec![ReadNeeded::Data { offset, len }];
         let query = Query::Reads { object: op.object.clone(), needed };
-        let asked = Asked::Plain {
+        let asked = Asked::FastRead {
             op: ordered.id,
             offset,
             len,
@@ -52,7 +52,7 @@ impl Osd {
         Some(())
     }
 
-    /// Answers a plain read that has got whole blocks from the store.
+    /// Answers a fast-path read that has got whole blocks from the store.
     pub(in crate::core) fn end_fast_read(
         &mut self,
         id: OpId,
@@ -67,7 +67,7 @@ impl Osd {
         let op = self.ops.get(&id).filter(|op| !op.follows_refused)?;
         let (pgid, data) = (op.pgid, Segment::of_blocks(read.data.clone(), &read.checksums)?.into());
         if op.sender.is_blocklisted(self.maps.current()?)
-            || !self.groups.get_mut(&pgid)?.pg.end_fast_read(self.now, id)
+            || !self.pgs.get_mut(&pgid)?.pg.end_fast_read(self.now, id)
         {
             return None;
         }

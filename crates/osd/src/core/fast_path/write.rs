@@ -1,4 +1,4 @@
-//! A plain write: one range of an object that no snapshot needs as it is.
+//! A fast-path write: one range of an object that no snapshot needs as it is.
 
 use super::Declined;
 use super::header::{Inline, LoggedWrite, WriteHeader};
@@ -114,8 +114,7 @@ impl Osd {
         if !self.may_take_fast_path() {
             return Err(Declined::Off);
         }
-        let (op, group) =
-            self.ops.get(&ordered.id).zip(self.groups.get_mut(&pgid)).ok_or(Declined::NotNext)?;
+        let (op, group) = self.ops.get(&ordered.id).zip(self.pgs.get_mut(&pgid)).ok_or(Declined::NotNext)?;
         let state = self.cache.get(pgid, &op.object).ok_or(Declined::NotCached)?;
         let order =
             group.pg.order_fast_write(self.now, ordered, state.stored_version()).ok_or(Declined::NotNext)?;
@@ -148,7 +147,7 @@ impl Osd {
 
     #[inline]
     fn has_room_for_fast_write(&mut self, pgid: PgId, price: Price) -> bool {
-        let Some((map, group)) = self.maps.current().zip(self.groups.get(&pgid)) else { return false };
+        let Some((map, group)) = self.maps.current().zip(self.pgs.get(&pgid)) else { return false };
         let (takes, before) = (price.counted.plus(price.surcharge), self.admission.reserved);
         let fits_beside =
             |promised| self.fullness.has_ample_room(takes, before.plus(promised), self.config.failsafe_full);
@@ -164,7 +163,7 @@ impl Osd {
         const PREPARED: &str = "the write has just been prepared with it";
         let Prepared { header, data, coded, remembered, result } = write;
         let (map, op) = (self.maps.current().expect(PREPARED), self.ops.get_mut(&id).expect(PREPARED));
-        let group = self.groups.get_mut(&header.pgid).expect(PREPARED);
+        let group = self.pgs.get_mut(&header.pgid).expect(PREPARED);
         let mut entry = header.entry(op.object.clone(), result, &data);
         group.pg.fit_to_level(&mut entry);
         let token = group.pg.log_fast_write(id, &entry);
@@ -213,7 +212,7 @@ impl Osd {
         data: &Segment,
     ) -> Option<(LogEntry, PersistToken)> {
         (self.may_take_fast_path() && self.is_up()).then_some(())?;
-        let (group, order) = (self.groups.get_mut(&header.pgid)?, &header.order);
+        let (group, order) = (self.pgs.get_mut(&header.pgid)?, &header.order);
         let known = group.pg.log().get(order.prior_version).map(|entry| &entry.object);
         let object = known.filter(|object| header.names(object)).cloned().unwrap_or_else(|| header.object());
         group.pg.accepts_fast_write(self.now, from, order, &object).then_some(())?;
@@ -231,7 +230,7 @@ impl Osd {
         entry: LogEntry,
         token: PersistToken,
     ) {
-        let group = self.groups.get_mut(&header.pgid).expect("it has just logged the write");
+        let group = self.pgs.get_mut(&header.pgid).expect("it has just logged the write");
 
         group.will_change(token, entry.object.clone());
         self.store_waits.handed_in(self.now.steady.0);
@@ -243,7 +242,7 @@ impl Osd {
     /// On each copy: goes on with a write that the store has made durable.
     pub(in crate::core) fn end_fast_write(&mut self, pgid: PgId, token: PersistToken) -> Option<()> {
         (self.may_take_fast_path() && !self.trims.has_turn(pgid)).then_some(())?;
-        match self.groups.get_mut(&pgid)?.pg.end_fast_write(self.now, token)? {
+        match self.pgs.get_mut(&pgid)?.pg.end_fast_write(self.now, token)? {
             Stored::Reply(to, epoch, version) => {
                 self.peers.note_durable(to, Durable { pgid, epoch, version })
             }
@@ -262,18 +261,18 @@ impl Osd {
     ) -> Option<()> {
         let is_plain = self.has_fast_path
             && self.is_up()
-            && self.groups.get_mut(&pgid)?.pg.accepts_fast_reply(self.now, epoch);
+            && self.pgs.get_mut(&pgid)?.pg.accepts_fast_reply(self.now, epoch);
         is_plain.then(|| self.confirm(from, pgid, version))
     }
 
     /// Answers the writes for which this copy was the last.
     fn confirm(&mut self, copy: OsdId, pgid: PgId, version: Version) {
-        let group = self.groups.get_mut(&pgid).expect("it has just been asked");
-        if group.pg.confirm_fast_writes(copy, version, &mut self.group_effects) {
-            group.reschedule(&mut self.group_wakeups);
+        let group = self.pgs.get_mut(&pgid).expect("it has just been asked");
+        if group.pg.confirm_fast_writes(copy, version, &mut self.pg_effects) {
+            group.reschedule(&mut self.pg_wakeups);
         }
-        if !self.group_effects.is_empty() {
-            let effects = std::mem::take(&mut self.group_effects);
+        if !self.pg_effects.is_empty() {
+            let effects = std::mem::take(&mut self.pg_effects);
             self.carry_out_all(pgid, effects);
         }
     }

@@ -71,9 +71,7 @@ fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
         PeerMessage::Durable { ref writes, .. } => {
             PeerMessage::Durable { seq, writes: crate::core::Durables::from_slice(writes) }
         }
-        PeerMessage::Group { pgid, ref message, .. } => {
-            PeerMessage::Group { seq, pgid, message: message.clone() }
-        }
+        PeerMessage::Pg { pgid, ref message, .. } => PeerMessage::Pg { seq, pgid, message: message.clone() },
         PeerMessage::Shelf { ref message, .. } => PeerMessage::Shelf { seq, message: message.clone() },
         _ => unreachable!("links carry only messages of groups and shelves"),
     }
@@ -133,7 +131,7 @@ impl Sender {
 
     pub fn send(&mut self, message: PeerMessage, price: Price, out: &mut Vec<Effect>) {
         let lane = match &message {
-            PeerMessage::Group { message, .. } => message.body.lane(),
+            PeerMessage::Pg { message, .. } => message.body.lane(),
             PeerMessage::Shelf { message, .. } => message.lane(),
             _ => Lane::Client,
         };
@@ -299,7 +297,7 @@ mod tests {
 
     fn sent(out: &mut Vec<Effect>) -> Vec<u64> {
         let seq = |effect| match effect {
-            Effect::Send { message: PeerMessage::Group { seq, .. }, .. } => Some(seq),
+            Effect::Send { message: PeerMessage::Pg { seq, .. }, .. } => Some(seq),
             _ => None,
         };
         out.drain(..).filter_map(seq).collect()
@@ -310,12 +308,12 @@ mod tests {
         let mut out = Vec::new();
         let addr = EntityAddr { socket: "10.0.0.1:1".parse().unwrap(), nonce: 1 };
         let mut sender = Sender::new(1, Steady(0));
-        sender.send(PeerMessage::Group { seq: 0, pgid: PG, message: message(1) }, Price::default(), &mut out);
+        sender.send(PeerMessage::Pg { seq: 0, pgid: PG, message: message(1) }, Price::default(), &mut out);
         sender.greet(ConnId(1), (addr, Epoch(1)), addr, &mut out);
-        sender.send(PeerMessage::Group { seq: 0, pgid: PG, message: message(2) }, Price::default(), &mut out);
+        sender.send(PeerMessage::Pg { seq: 0, pgid: PG, message: message(2) }, Price::default(), &mut out);
         assert_eq!(sent(&mut out), [], "nothing before the greeting is answered");
         assert!(sender.welcomed(ConnId(1), Received::default(), &mut out));
-        sender.send(PeerMessage::Group { seq: 0, pgid: PG, message: message(3) }, Price::default(), &mut out);
+        sender.send(PeerMessage::Pg { seq: 0, pgid: PG, message: message(3) }, Price::default(), &mut out);
         assert_eq!(sent(&mut out), [1, 2, 3]);
         assert!(sender.acknowledged(Received { client: 1, recovery: 0 }));
         sender.greet(ConnId(2), (addr, Epoch(1)), addr, &mut out);

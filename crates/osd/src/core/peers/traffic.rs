@@ -30,7 +30,7 @@ impl Peers {
             return;
         }
         let price = Price::of(&message);
-        self.send_numbered(now, to, (PeerMessage::Group { seq: 0, pgid, message }, price), map, out);
+        self.send_numbered(now, to, (PeerMessage::Pg { seq: 0, pgid, message }, price), map, out);
     }
 
     /// Keeps a reply for [`Peers::tell_durable`]. It also stands for the earlier writes of its group.

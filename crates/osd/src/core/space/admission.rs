@@ -131,7 +131,7 @@ impl Osd {
         let op = self.ops.get(&id)?;
         // This OSD's own operations free space.
         op.conn?;
-        let trimmed = self.groups.get(&op.pgid)?.pg.info().history.snaps_trimmed;
+        let trimmed = self.pgs.get(&op.pgid)?.pg.info().history.snaps_trimmed;
         let pool = self.maps.current()?.pools.get(&op.pgid.pool);
         let is_trimming = pool.is_some_and(|pool| trimmed < pool.snap_removed_at);
         let (takes, claim) = price(op, change, deletes, result_len, is_trimming);
@@ -171,7 +171,7 @@ impl Osd {
         if claim == Claim::Write && is_marked_full(map, op.pgid) {
             return Some(ErrorCode::NOSPC);
         }
-        let (group, before) = (self.groups.get(&op.pgid)?, self.admission.reserved);
+        let (group, before) = (self.pgs.get(&op.pgid)?, self.admission.reserved);
         let (takers, share) = (group.pg.takers(&op.object), self.config.failsafe_full);
         let (here, others) = match claim {
             Claim::Removal => return None,
@@ -229,7 +229,7 @@ impl Osd {
     /// be applied in order, but a recovered object delays only operations that change it.
     pub(in crate::core) fn unless_too_large(&mut self, incoming: Incoming) -> Option<Incoming> {
         if let (Body::BackfillScan { .. }, Some(group)) =
-            (&incoming.message.body, self.groups.get(&incoming.pgid))
+            (&incoming.message.body, self.pgs.get(&incoming.pgid))
         {
             // Pieces of a step that was given up must not arrive behind the listing.
             let complete = &group.pg.info().last_backfill;
@@ -241,7 +241,7 @@ impl Osd {
         }
         if let Body::Push { piece, .. } = &incoming.message.body
             && let Some(bytes) =
-                self.groups.get_mut(&incoming.pgid).and_then(|group| group.pushed_bytes.as_mut())
+                self.pgs.get_mut(&incoming.pgid).and_then(|group| group.pushed_bytes.as_mut())
         {
             *bytes += piece.data.data.len() as u64;
         }
@@ -263,7 +263,7 @@ impl Osd {
 
     fn fits(&self, pgid: PgId, object: &ObjectKey, piece: &Piece) -> bool {
         // A primary needs an object to delete it, and has the space back at once.
-        let is_leaving = self.groups.get(&pgid).is_some_and(|group| group.pg.is_to_be_deleted(object));
+        let is_leaving = self.pgs.get(&pgid).is_some_and(|group| group.pg.is_to_be_deleted(object));
         let share = if is_leaving { Ratio::ONE.0 } else { self.config.recovery_full };
         self.fullness.fits(Amount::of_piece(piece), self.peers.promised(), share)
     }
@@ -280,13 +280,13 @@ impl Osd {
     }
 
     fn delta_waits(&self, pgid: PgId, token: ReadToken) -> bool {
-        let delta = self.groups.get(&pgid).and_then(|group| group.pg.waiting_delta(token));
+        let delta = self.pgs.get(&pgid).and_then(|group| group.pg.waiting_delta(token));
         delta.is_some_and(|(object, piece)| !self.fits(pgid, object, piece))
     }
 
     /// Drops pieces that wait for space and belong to a past interval.
     pub(in crate::core) fn drop_old_pushes(&mut self, pgid: PgId) {
-        let Some(group) = self.groups.get(&pgid) else { return };
+        let Some(group) = self.pgs.get(&pgid) else { return };
         let first = group.pg.info().history.same_interval_since;
         self.admission.pushes.retain(|push| push.pgid != pgid || push.message.epoch >= first);
     }

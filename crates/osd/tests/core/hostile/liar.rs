@@ -122,7 +122,7 @@ impl Liar {
                 let rng = &mut self.rng;
                 let mut message = garble_message(rng, message).or_else(|| garble_greeting(rng, message))?;
                 let numbered = match &mut message {
-                    PeerMessage::Group { seq, message, .. } => {
+                    PeerMessage::Pg { seq, message, .. } => {
                         Some((seq, message.body.lane(), Some(&mut message.epoch)))
                     }
                     PeerMessage::Write { seq, header, .. } => {

@@ -98,8 +98,8 @@ impl LoneGroup {
                 if !matches!(message, PeerMessage::Leases { .. }) =>
             {
                 let (seq, _, message) = super::general(message)?;
-                let to = PeerMessage::Group { seq, pgid: self.pg.pgid(), message };
-                let PeerMessage::Group { message, .. } = garble_message(rng, &to)? else { return None };
+                let to = PeerMessage::Pg { seq, pgid: self.pg.pgid(), message };
+                let PeerMessage::Pg { message, .. } = garble_message(rng, &to)? else { return None };
                 let others: Vec<OsdId> =
                     self.osds.keys().copied().filter(|osd| *osd != self.whoami).collect();
                 let from = if rng.one_in(8) { rng.choose(&others).copied()? } else { from };
@@ -243,7 +243,7 @@ impl LoneGroup {
             Effect::Send { message, .. } => {
                 let lane = message.body.lane();
                 let frame =
-                    to_frame(PeerMessage::Group { seq: 1, pgid, message }).expect("it fits into a message");
+                    to_frame(PeerMessage::Pg { seq: 1, pgid, message }).expect("it fits into a message");
                 from_frame(lane, frame).expect("whoever gets it takes it");
             }
             Effect::Execute(op) => {

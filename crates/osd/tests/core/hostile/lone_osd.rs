@@ -36,7 +36,7 @@ pub struct LoneOsd {
 fn told(write: &Write) -> Option<Event> {
     match write {
         Write::Group(pgid, txn) => Some(Event::Persisted { pgid: *pgid, token: txn.token }),
-        Write::Remove(pgid) => Some(Event::GroupRemoved { pgid: *pgid }),
+        Write::Remove(pgid) => Some(Event::PgRemoved { pgid: *pgid }),
         Write::Superblock(_) => Some(Event::SuperblockSaved),
         Write::Maps { .. } => None,
     }
@@ -206,7 +206,7 @@ impl LoneOsd {
             Effect::Persist { .. }
             | Effect::PersistWrite(_)
             | Effect::PersistShelf(..)
-            | Effect::RemoveGroup { .. }
+            | Effect::RemovePg { .. }
             | Effect::KeepMaps { .. }
             | Effect::SaveSuperblock(_) => unreachable!("writes were taken out"),
         }

@@ -24,7 +24,7 @@ const STATE_RUNS_MAX: usize = 32_768;
 pub const SCRUB_LATE_MS: u64 = 14 * 24 * 3_600_000;
 
 #[derive(Clone, PartialEq, Debug)]
-struct Group {
+struct ReportedPg {
     from: OsdId,
     /// Time of the last report.
     at: Steady,
@@ -34,7 +34,7 @@ struct Group {
     report: Arc<PgReport>,
 }
 
-impl Group {
+impl ReportedPg {
     /// Returns the current state. It is stale if the report has expired, its OSD is down, or an OSD of the acting set
     /// has started again since: that one may miss objects.
     fn state(&self, now: Steady, map: &OsdMap) -> PgState {
@@ -49,13 +49,13 @@ impl Group {
 
 /// The last report of each placement group.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Groups(BTreeMap<PgId, Group>);
+pub(super) struct Pgs(BTreeMap<PgId, ReportedPg>);
 
 fn exists(pg: PgId, map: &OsdMap) -> bool {
     map.pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num)
 }
 
-impl Groups {
+impl Pgs {
     /// Stores an OSD's reports about the placement groups for which it is primary. If two OSDs report the
     /// same one, the report with the newer epoch is kept.
     pub(super) fn take(&mut self, at: Steady, from: OsdId, reports: Vec<PgReport>, map: Option<&OsdMap>) {
@@ -88,7 +88,7 @@ impl Groups {
                 Some(known) if !(known.report.state | report.state).has(PgState::ACTIVE) => known.since,
                 _ => at,
             };
-            self.0.insert(report.pg, Group { from, at, since, report: Arc::new(report) });
+            self.0.insert(report.pg, ReportedPg { from, at, since, report: Arc::new(report) });
         }
     }
 
@@ -128,7 +128,7 @@ impl Groups {
     /// The sums over the PGs of each pool that are counted and have objects.
     fn averages(&self) -> BTreeMap<PoolId, PoolStat> {
         let mut pools = BTreeMap::<_, PoolStat>::new();
-        for Group { report, .. } in self.0.values().filter(|group| group.report.objects > 0) {
+        for ReportedPg { report, .. } in self.0.values().filter(|group| group.report.objects > 0) {
             if let Some(space) = report.space {
                 let sum = pools.entry(report.pg.pool).or_default();
                 sum.objects = sum.objects.saturating_add(report.objects);
@@ -157,7 +157,7 @@ impl Groups {
     /// Object replicas that recovery and backfill have to copy. Those without an OSD to go to do not count.
     pub(super) fn objects_to_copy(&self) -> u64 {
         let recovery = PgState::RECOVERING | PgState::RECOVERY_WAIT | PgState::RECOVERY_TOOFULL;
-        saturating_sum(self.0.values().map(|Group { report, .. }| {
+        saturating_sum(self.0.values().map(|ReportedPg { report, .. }| {
             let replicas = |count: usize| report.objects.saturating_mul(count as u64);
             let backfill = replicas(report.up.iter().filter(|osd| !report.acting.contains(osd)).count());
             let absent = report.counts.copies.saturating_sub(replicas(report.acting.len()));

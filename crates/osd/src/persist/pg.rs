@@ -88,7 +88,7 @@ fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<[Byte
     (all.slice(..ends[0]), ends.windows(2).map(|part| all.slice(part[0]..part[1])).collect())
 }
 
-/// As [`journal_values`], for the usual values of a plain write.
+/// As [`journal_values`], for the usual values of a fast-path write.
 fn flat_journal_values(
     info: &PgInfo,
     entry: &LogEntry,
@@ -158,7 +158,7 @@ fn object_key(kind: u8, object: &ObjectKey) -> Bytes {
 /// Converts a group's transactions into the store's. It knows which log entry has which number in the
 /// journal.
 #[derive(Debug)]
-pub struct GroupWriter {
+pub struct PgWriter {
     pgid: PgId,
     meta: ObjectKey,
     /// Number of the first log entry in the journal.
@@ -169,11 +169,11 @@ pub struct GroupWriter {
     exists: bool,
 }
 
-impl GroupWriter {
+impl PgWriter {
     /// Creates the writer for a group that is not stored yet.
-    pub fn new(pgid: PgId) -> GroupWriter {
+    pub fn new(pgid: PgId) -> PgWriter {
         let (first, entries) = (FIRST_NUMBER, VecDeque::new());
-        GroupWriter { pgid, meta: meta_object(), first, entries, exists: false }
+        PgWriter { pgid, meta: meta_object(), first, entries, exists: false }
     }
 
     /// Converts a transaction: objects and the group's own state.
@@ -211,7 +211,7 @@ impl GroupWriter {
         Ok(out)
     }
 
-    /// As [`GroupWriter::transaction`], for a plain write. The group is active, so it is stored already.
+    /// As [`PgWriter::transaction`], for a fast-path write. The group is active, so it is stored already.
     pub(super) fn fast_write(&mut self, write: LoggedWrite, arena: &mut Arena<8192>) -> FastWrite {
         let LoggedWrite { pg_info, entry, offset, data, info, coded, .. } = write;
         let general = || journal_values(&pg_info, std::slice::from_ref(&entry));
@@ -243,7 +243,7 @@ impl GroupWriter {
     }
 
     /// Adds the changes of log, missing set, info and past intervals, with the effect of
-    /// [`PersistedPg::apply`]. Call it after [`GroupWriter::begin`]; changes of objects may come before or
+    /// [`PersistedPg::apply`]. Call it after [`PgWriter::begin`]; changes of objects may come before or
     /// after it.
     pub fn write(&mut self, txn: &PgTransaction, out: &mut Transaction) {
         self.write_log(txn, out);
@@ -337,9 +337,9 @@ pub fn begin_removal(pgid: PgId) -> Transaction {
 /// Contents of a collection.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "lives for a moment at a start")]
-pub enum LoadedGroup {
+pub enum LoadedPg {
     /// A group's state, and the writer that continues it.
-    Group(PersistedPg, GroupWriter),
+    Pg(PersistedPg, PgWriter),
     /// Remains of a removed group.
     Litter,
 }
@@ -348,15 +348,15 @@ pub enum LoadedGroup {
 ///
 /// # Errors
 /// Fails if the state cannot be read or is inconsistent.
-pub fn load_group<D: cairn_store::device::Device>(
+pub fn load_pg<D: cairn_store::device::Device>(
     engine: &mut Engine<D>,
     pgid: PgId,
-) -> Result<LoadedGroup, PersistError> {
+) -> Result<LoadedPg, PersistError> {
     let damaged = |what: &str, source: FormError| PersistError::Form {
         what: format!("{what} of group {pgid}"),
         source,
     };
-    let contradiction = |why| PersistError::Group { pgid, why };
+    let contradiction = |why| PersistError::Pg { pgid, why };
     let meta = meta_object();
     let mut past = None::<PastIntervals>;
     let (mut requests, mut forgotten_ms) = (Vec::new(), None::<u64>);
@@ -365,7 +365,7 @@ pub fn load_group<D: cairn_store::device::Device>(
     let mut after: Option<Bytes> = None;
     loop {
         let page = match engine.omap_list(pgid, &meta, after.as_deref(), LOAD_STEP) {
-            Err(ReadError::NoObject { .. }) => return Ok(LoadedGroup::Litter),
+            Err(ReadError::NoObject { .. }) => return Ok(LoadedPg::Litter),
             page => page?,
         };
         for (key, value) in &page {
@@ -424,11 +424,11 @@ pub fn load_group<D: cairn_store::device::Device>(
         return Err(contradiction("the log does not begin where the info says"));
     }
     let versions = entries.iter().map(|entry| entry.version).collect();
-    let writer = GroupWriter { pgid, meta, first: journal.first, entries: versions, exists: true };
+    let writer = PgWriter { pgid, meta, first: journal.first, entries: versions, exists: true };
     let mut log = PgLog::from_parts(info.log_tail, entries);
     log.set_tally(info.tally);
     let requests = RequestMemory::from_parts(requests, forgotten_ms);
     let past_intervals = past.unwrap_or_default();
     let group = PersistedPg { info, log, requests, missing, past_intervals, partial };
-    Ok(LoadedGroup::Group(group, writer))
+    Ok(LoadedPg::Pg(group, writer))
 }

@@ -2,7 +2,7 @@
 
 use super::effect::Query;
 use super::execute::Asked;
-use super::group::Group;
+use super::hosted_pg::HostedPg;
 use super::pace::Piece;
 use super::peers::Incoming;
 use super::space::credit::Price;
@@ -61,14 +61,14 @@ impl Osd {
         if let PgEvent::Executed { op, .. } = &event {
             self.is_handed_in(*op);
         }
-        let Some(group) = self.groups.get_mut(&pgid) else {
+        let Some(group) = self.pgs.get_mut(&pgid) else {
             // The group was removed meanwhile.
             if let PgEvent::Op(op)
             | PgEvent::ReplicaRead(op)
             | PgEvent::DeleteUnfound { op, .. }
             | PgEvent::RevertUnfound { op, .. } = event
             {
-                self.group_replied(op.id, Reply::NotPrimary(self.maps.epoch()));
+                self.pg_replied(op.id, Reply::NotPrimary(self.maps.epoch()));
             }
             return;
         };
@@ -81,9 +81,9 @@ impl Osd {
             PgEvent::Executed { op, .. } => Some(*op),
             _ => None,
         };
-        let mut effects = std::mem::take(&mut self.group_effects);
+        let mut effects = std::mem::take(&mut self.pg_effects);
         group.pg.handle(self.now, event, &mut effects);
-        group.reschedule(&mut self.group_wakeups);
+        group.reschedule(&mut self.pg_wakeups);
         self.carry_out_all(pgid, effects);
     }
 
@@ -91,7 +91,7 @@ impl Osd {
         for effect in effects.drain(..) {
             self.carry_out(pgid, effect);
         }
-        self.group_effects = effects;
+        self.pg_effects = effects;
         self.executing = None;
         self.end_backoffs(pgid);
     }
@@ -113,10 +113,10 @@ impl Osd {
                     let object = object.clone();
                     self.wait_for_turn(pgid, object, Piece::Pull { to, message: Box::new(message) });
                 }
-                _ => self.send_to_group(pgid, to, message),
+                _ => self.send_to_pg(pgid, to, message),
             },
             PgEffect::Execute(op) => self.execute(op.id),
-            PgEffect::Reply { op, reply } => self.group_replied(op, reply),
+            PgEffect::Reply { op, reply } => self.pg_replied(op, reply),
             PgEffect::Monitor(MonitorRequest::UpThru(epoch)) => {
                 self.pending_requests.up_thru = self.pending_requests.up_thru.max(Some(epoch));
             }
@@ -154,7 +154,7 @@ impl Osd {
                 self.drop_old_pushes(pgid);
             }
             PgEffect::Stats(stats) => {
-                if let Some(group) = self.groups.get_mut(&pgid) {
+                if let Some(group) = self.pgs.get_mut(&pgid) {
                     group.stats = Some(stats);
                 }
             }
@@ -162,11 +162,11 @@ impl Osd {
                 self.peers.contradicted(from, &mut self.out);
                 self.out.push(Effect::PeerFault { osd: from, pgid, why });
             }
-            PgEffect::Remove => self.remove_group(pgid),
+            PgEffect::Remove => self.remove_pg(pgid),
         }
     }
 
-    pub(super) fn send_to_group(&mut self, pgid: PgId, to: OsdId, message: Message) {
+    pub(super) fn send_to_pg(&mut self, pgid: PgId, to: OsdId, message: Message) {
         self.count_recovery(&message.body);
         if let Some(map) = self.maps.current() {
             self.peers.send(self.now.steady, to, pgid, message, map, &mut self.out);
@@ -193,7 +193,7 @@ impl Osd {
 
     /// Returns whether this OSD leads the group and sends the object to other copies.
     fn is_pushed_from_here(&self, pgid: PgId, object: &ObjectKey) -> bool {
-        self.groups.get(&pgid).is_some_and(|group| group.pg.is_being_pushed(object))
+        self.pgs.get(&pgid).is_some_and(|group| group.pg.is_being_pushed(object))
     }
 
     fn count_recovery(&mut self, body: &Body) {
@@ -256,7 +256,7 @@ impl Osd {
             self.fullness.ask(&mut self.out);
         }
         for pgid in self.reserver.held_up_to(Reservation::RemoteBackfill, SlotPriority::Degraded) {
-            let rest = self.groups.get(&pgid).and_then(|group| {
+            let rest = self.pgs.get(&pgid).and_then(|group| {
                 Some(group.handover.as_ref()?.1.replica_bytes()?.saturating_sub(group.pushed_bytes?))
             });
             used = used.saturating_add(rest.unwrap_or(0));
@@ -281,7 +281,7 @@ impl Osd {
     /// Limits every group's log so that all of them fit into the store.
     pub(super) fn share_log_room(&mut self) {
         let Config { pg: wanted, log_entries_least, .. } = self.config;
-        let share = self.fullness.usage().log_entries_max / (self.groups.len() as u64).max(1);
+        let share = self.fullness.usage().log_entries_max / (self.pgs.len() as u64).max(1);
         let share = usize::try_from(share).unwrap_or(usize::MAX);
         // A group trims its log only when it is a sixteenth too long. The requests it remembers beyond the
         // log are at most half as many as its entries, and half as long.
@@ -298,7 +298,7 @@ impl Osd {
         // A primary with a larger store makes the logs longer again.
         if self.log_bounds != bounds || pressure != LogPressure::None {
             self.log_bounds = bounds;
-            for (pgid, group) in self.groups.iter_mut() {
+            for (pgid, group) in self.pgs.iter_mut() {
                 if group.pg.bound_log(bounds.0, bounds.1, bounds.2) {
                     self.todo.push_back((*pgid, PgEvent::Tick));
                 }
@@ -307,23 +307,23 @@ impl Osd {
     }
 
     /// Settings for a new group.
-    fn group_config(&self) -> cairn_pg::Config {
+    fn pg_config(&self) -> cairn_pg::Config {
         let (log_min_entries, log_max_entries, step_bytes) = self.log_bounds;
         cairn_pg::Config { log_min_entries, log_max_entries, step_bytes, ..self.config.pg }
     }
 
     /// Wakes the groups that are due.
-    pub(super) fn tick_groups(&mut self) {
-        let due = self.group_wakeups.iter().take_while(|(at, _)| *at <= self.now.steady);
+    pub(super) fn tick_pgs(&mut self) {
+        let due = self.pg_wakeups.iter().take_while(|(at, _)| *at <= self.now.steady);
         self.todo.extend(due.map(|(_, pgid)| (*pgid, PgEvent::Tick)));
     }
 
     /// Loads the stored groups. The start then gives them the maps.
-    pub(super) fn load_groups(&mut self, groups: Vec<PersistedPg>) {
+    pub(super) fn load_pgs(&mut self, groups: Vec<PersistedPg>) {
         for persisted in groups {
             let pgid = persisted.info.pgid;
-            let pg = Pg::load(self.now.steady, self.whoami(), persisted, self.group_config());
-            self.groups.insert(pgid, Group::new(pg));
+            let pg = Pg::load(self.now.steady, self.whoami(), persisted, self.pg_config());
+            self.pgs.insert(pgid, HostedPg::new(pg));
         }
         self.share_log_room();
     }
@@ -336,10 +336,10 @@ impl Osd {
             let pool = self.maps.current().and_then(|map| map.pools.get(&pgid.pool));
             let split_bits = pool.map_or(0, |pool| pgid.split_bits(pool.first_pg_num, pool.pg_num));
             let empty = PersistedPg::new(PgInfo { split_bits, ..PgInfo::new(pgid, created, born) });
-            let pg = Pg::load(Steady::default(), self.whoami(), empty, self.group_config());
-            let mut group = Group::new(pg);
+            let pg = Pg::load(Steady::default(), self.whoami(), empty, self.pg_config());
+            let mut group = HostedPg::new(pg);
             group.pushed_bytes = Some(0);
-            self.groups.insert(pgid, group);
+            self.pgs.insert(pgid, group);
         }
         self.share_log_room();
         self.catch_up(new.iter().copied());
@@ -354,55 +354,55 @@ impl Osd {
     }
 
     /// Removes a group whose pool was removed, or that is clean without this copy.
-    fn remove_group(&mut self, pgid: PgId) {
-        let Some(group) = self.groups.remove(&pgid) else { return };
+    fn remove_pg(&mut self, pgid: PgId) {
+        let Some(group) = self.pgs.remove(&pgid) else { return };
         if let Some(at) = group.wakes_at {
-            self.group_wakeups.remove(&(at, pgid));
+            self.pg_wakeups.remove(&(at, pgid));
         }
-        self.cache.remove_group(pgid);
+        self.cache.remove_pg(pgid);
         self.admission.forget(pgid);
         self.trims.end_turn(pgid, self.now.steady);
         self.reserver.forget(pgid);
         self.pace.forget(pgid);
         let ops: Vec<_> = self.ops.iter().filter(|(_, op)| op.pgid == pgid).map(|(id, _)| *id).collect();
         for op in ops {
-            self.group_replied(op, Reply::NotPrimary(self.maps.epoch()));
+            self.pg_replied(op, Reply::NotPrimary(self.maps.epoch()));
         }
         self.removing.insert(pgid);
-        self.out.push(Effect::RemoveGroup { pgid });
+        self.out.push(Effect::RemovePg { pgid });
     }
 
     /// Allows a removed group to be created again, after the store has deleted all of it.
-    pub(super) fn group_removed(&mut self, pgid: PgId) {
+    pub(super) fn pg_removed(&mut self, pgid: PgId) {
         self.removing.remove(&pgid);
         self.to_place.add(Moved::Only(BTreeSet::from([pgid])));
-        self.make_groups();
+        self.make_pgs();
         self.deliver_held();
     }
 
-    pub(super) fn remove_groups_without_pool(&mut self) {
+    pub(super) fn remove_pgs_without_pool(&mut self) {
         let Some(view) = self.view() else { return };
-        let gone: Vec<PgId> = self.groups.keys().filter(|pgid| !view.has_group(**pgid)).copied().collect();
-        gone.into_iter().for_each(|pgid| self.remove_group(pgid));
+        let gone: Vec<PgId> = self.pgs.keys().filter(|pgid| !view.has_pg(**pgid)).copied().collect();
+        gone.into_iter().for_each(|pgid| self.remove_pg(pgid));
     }
 
     /// Lets the groups act on the newest map after all maps were delivered. Creates new groups and delivers
     /// the messages that waited.
-    pub(super) fn groups_act(&mut self) {
+    pub(super) fn pgs_act(&mut self) {
         // Until a map has this incarnation up, the maps refer to an earlier one.
         if self.up_from().is_none() && !self.was_up {
             return;
         }
         self.was_up = true;
-        for &pgid in self.groups.keys() {
+        for &pgid in self.pgs.keys() {
             self.todo.push_back((pgid, PgEvent::ActOnMap));
         }
-        self.make_groups();
+        self.make_pgs();
         self.deliver_held();
     }
 
     /// Creates the groups that the newest map assigns to this OSD.
-    fn make_groups(&mut self) {
+    fn make_pgs(&mut self) {
         if self.up_from().is_none() {
             return;
         }
@@ -415,7 +415,7 @@ impl Osd {
         let whoami = self.whoami();
         let mut new = BTreeSet::new();
         for pgid in moved {
-            if self.groups.contains_key(&pgid) || self.removing.contains(&pgid) {
+            if self.pgs.contains_key(&pgid) || self.removing.contains(&pgid) {
                 continue;
             }
             let map = view.group(pgid, &mut self.places);
@@ -430,7 +430,7 @@ impl Osd {
 
     /// Returns whether a message can be neither delivered nor dropped yet.
     pub(super) fn must_wait(&self, pgid: PgId, epoch: Epoch) -> bool {
-        let is_new = epoch > self.maps.epoch() && !self.groups.contains_key(&pgid);
+        let is_new = epoch > self.maps.epoch() && !self.pgs.contains_key(&pgid);
         self.up_from().is_none() || self.removing.contains(&pgid) || is_new
     }
 
@@ -441,7 +441,7 @@ impl Osd {
 
     pub(super) fn persisted(&mut self, pgid: PgId, token: PersistToken) {
         self.store_waits.persisted(self.now.steady.0);
-        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        let Some(group) = self.pgs.get_mut(&pgid) else { return };
         let ready = group.persisted(token);
         if ready.is_empty() && self.end_fast_write(pgid, token).is_some() {
             return self.settle();
@@ -483,7 +483,7 @@ impl Osd {
         if matches!(message.body, Body::RepOp { .. }) {
             self.heard_of_client();
         }
-        if self.groups.contains_key(&pgid) {
+        if self.pgs.contains_key(&pgid) {
             return self.tell(pgid, PgEvent::Message { from, message });
         }
         // A query is always answered, even if this OSD has nothing of the group. Other messages are outdated.
@@ -491,7 +491,7 @@ impl Osd {
             message.body,
             Body::QueryInfo | Body::QueryLog { .. } | Body::Activate { .. } | Body::Pull { .. }
         );
-        if is_question && self.view().is_some_and(|view| view.has_group(pgid)) {
+        if is_question && self.view().is_some_and(|view| view.has_pg(pgid)) {
             self.make(BTreeSet::from([pgid]));
             self.tell(pgid, PgEvent::Message { from, message });
         }
@@ -502,9 +502,9 @@ impl Osd {
         let mut held = std::mem::take(&mut self.held);
         while let Some(incoming) = held.pop_front() {
             let pgid = incoming.pgid;
-            let had = self.groups.contains_key(&pgid);
+            let had = self.pgs.contains_key(&pgid);
             self.deliver(incoming);
-            if !had && self.groups.contains_key(&pgid) {
+            if !had && self.pgs.contains_key(&pgid) {
                 // The group was just created: its other waiting messages follow at once.
                 let (ours, others): (VecDeque<_>, _) = held.into_iter().partition(|held| held.pgid == pgid);
                 held = others;
@@ -515,12 +515,12 @@ impl Osd {
 
     /// Returns whether this OSD is the group's primary.
     pub(super) fn leads(&self, pgid: PgId) -> bool {
-        self.groups.get(&pgid).is_some_and(|group| group.is_led_by(self.whoami()))
+        self.pgs.get(&pgid).is_some_and(|group| group.is_led_by(self.whoami()))
     }
 
     /// Returns whether this OSD is the group's primary, and no split has taken the object from the group.
     pub(super) fn leads_object(&self, pgid: PgId, object: &ObjectKey) -> bool {
-        self.leads(pgid) && self.groups.get(&pgid).is_some_and(|group| group.pg.may_have(object))
+        self.leads(pgid) && self.pgs.get(&pgid).is_some_and(|group| group.pg.may_have(object))
     }
 
     /// OSDs to ping: those that share groups with this one, and its neighbours by number if these are few.
@@ -528,7 +528,7 @@ impl Osd {
         self.up_from()?;
         let map = self.maps.current()?;
         let whoami = self.whoami();
-        let maps = self.groups.values().filter_map(|group| group.map.as_ref());
+        let maps = self.pgs.values().filter_map(|group| group.map.as_ref());
         let mut wanted: BTreeSet<OsdId> =
             maps.flat_map(|map| map.up.iter().chain(&map.acting)).copied().collect();
         wanted.extend(self.shard_peers(map));
@@ -545,7 +545,7 @@ impl Osd {
     }
 
     /// Groups whose primary is this OSD.
-    pub(super) fn led(&self) -> impl Iterator<Item = &Group> {
-        self.groups.iter().filter(|(pgid, _)| self.leads(**pgid)).map(|(_, group)| group)
+    pub(super) fn led(&self) -> impl Iterator<Item = &HostedPg> {
+        self.pgs.iter().filter(|(pgid, _)| self.leads(**pgid)).map(|(_, group)| group)
     }
 }

@@ -33,7 +33,7 @@ const NEWEST_MAX: usize = 32;
 ///
 /// A change of interval voids executions and drops the cache, but `unstable` stays.
 #[derive(Clone, Debug)]
-pub(super) struct Group {
+pub(super) struct HostedPg {
     pub pg: Pg,
     /// Time at which the group wants to be woken.
     pub wakes_at: Option<Steady>,
@@ -72,9 +72,9 @@ pub(super) struct Group {
     waiting: BTreeMap<ObjectKey, SmallVec<[OpId; 2]>>,
 }
 
-impl Group {
-    pub fn new(pg: Pg) -> Group {
-        Group {
+impl HostedPg {
+    pub fn new(pg: Pg) -> HostedPg {
+        HostedPg {
             pg,
             wakes_at: None,
             map: None,
