@@ -84,7 +84,7 @@ fn blocks(document: &str) -> Vec<String> {
             None => continue,
         };
         let line = line.split("   #").next().unwrap_or_default();
-        let line = line.replace("cargo run --release -- ", "cairn ");
+        let line = line.replace("cargo run --release -- ", "cairn ").replace("cargo run -- ", "cairn ");
         commands.extend(
             line.split([';', '|', '>'])
                 .map(str::trim)

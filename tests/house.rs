@@ -216,38 +216,12 @@ fn doc_comments_say_more_than_one_word() {
     }
 }
 
-/// The `lto` setting of a profile in the workspace's manifest.
-fn lto(profile: &str) -> String {
-    let manifest = read_to_string(root().join("Cargo.toml")).unwrap();
-    let header = format!("[profile.{profile}]");
-    let section = manifest.lines().skip_while(|line| *line != header).skip(1);
-    let mut settings = section.take_while(|line| !line.starts_with('['));
-    settings.find_map(|line| line.strip_prefix("lto = ")).unwrap_or("not set").replace('"', "")
-}
-
-/// `cargo run --release` is a new user's first command. Whole-program optimisation once made that build take up to 15 minutes.
+/// A setting for one crate wins over the profile's, and would leave part of what users install unoptimised.
 #[test]
-fn the_first_build_has_no_whole_program_optimisation() {
-    assert_eq!(["release", "dist", "bench"].map(lto), ["off", "fat", "fat"]);
-}
-
-/// The crates for which a table of the workspace's manifest sets only the level of optimisation.
-fn crates_with_a_level(table: &str) -> BTreeSet<String> {
+fn a_release_build_optimises_the_whole_program() {
     let manifest = read_to_string(root().join("Cargo.toml")).unwrap();
-    let section = manifest.lines().skip_while(|line| *line != table).skip(1);
-    let settings = section.take_while(|line| !line.starts_with('['));
-    settings.filter_map(|line| Some(line.split_once(".opt-level")?.0.to_owned())).collect()
-}
-
-/// A profile inherits the settings for single crates, and these win over its own `opt-level`.
-#[test]
-fn the_package_optimises_all_of_cairn() {
-    let (saved, restored) =
-        (crates_with_a_level("[profile.release.package]"), crates_with_a_level("[profile.dist.package]"));
-    let forgotten: Vec<_> =
-        saved.difference(&restored).filter(|name| name.starts_with("cairn")).cloned().collect();
-    assert!(saved.contains("cairn-api"));
-    none(&forgotten);
+    assert!(manifest.contains("[profile.release]\nlto = \"fat\"\ncodegen-units = 1\n"));
+    assert!(!manifest.contains("[profile.release.package"));
 }
 
 /// Cargo does not find the tests of a crate with `autotests = false`, so a file that is not listed would never run.

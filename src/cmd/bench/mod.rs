@@ -54,6 +54,9 @@ impl Load {
 
 /// Runs a subcommand of `cairn bench`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
+    if cfg!(debug_assertions) && !matches!(command, Command::Recovered) {
+        eprintln!("warning: this build of cairn is not optimised: measure with `cargo build --release`");
+    }
     match command {
         Command::Cluster(args) => {
             let (text, report) = cluster::run(&options(context)?, &args)?;
