@@ -111,7 +111,6 @@ impl Client {
         Client { shared: Arc::new(Shared::new(handle, mon, session)) }
     }
 
-    /// Returns a pool by name.
     pub async fn pool(&self, name: &str) -> Result<Pool, ClientError> {
         let find = |map: &OsdMap| map.pool_by_name(name).map(|(id, _)| self.pool_of(id, name));
         if let Some(pool) = self.map().as_deref().and_then(find) {
@@ -490,6 +489,10 @@ impl ObjectIo for Pool {
 
     async fn catch_up(&self, epoch: Epoch) -> Result<(), OpError> {
         self.client.wait_for(epoch).await.map(drop)
+    }
+
+    fn now(&self) -> cairn_core::Steady {
+        cairn_net::clock::now().steady
     }
 
     async fn sleep(&self, duration: Duration) {

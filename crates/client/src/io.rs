@@ -137,6 +137,9 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
     /// operations knows all clients fenced up to that epoch.
     fn catch_up(&self, epoch: Epoch) -> impl Future<Output = Result<(), OpError>> + Send;
 
+    /// Reads the clock of the implementation. It goes on while the process is paused.
+    fn now(&self) -> cairn_core::Steady;
+
     /// Waits for `duration` on the clock of the implementation.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 
@@ -166,13 +169,14 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
     /// # Errors
     /// If the implementation has no namespaces.
     fn in_namespace(&self, namespace: &str) -> Result<Self, OpError> {
-        match namespace == self.namespace() {
-            true => Ok(self.clone()),
-            false => Err(OpError::Code {
+        if namespace == self.namespace() {
+            Ok(self.clone())
+        } else {
+            Err(OpError::Code {
                 object: format!("{namespace}/"),
                 code: ErrorCode::OPNOTSUPP,
                 results: Vec::new(),
-            }),
+            })
         }
     }
 
@@ -297,7 +301,6 @@ pub enum OpError {
     /// An operation of the request failed. Nothing was changed.
     #[error("{}", describe(.object, *.code))]
     Code {
-        /// Name of the object.
         object: String,
         /// Error code of the failed operation.
         code: ErrorCode,
@@ -307,7 +310,6 @@ pub enum OpError {
     /// The request exceeds a limit of the protocol and was not sent.
     #[error("object '{object}': {why}")]
     Invalid {
-        /// Name of the object.
         object: String,
         /// Limit that it exceeds.
         why: InvalidOp,
@@ -321,7 +323,6 @@ pub enum OpError {
         /// Session number of this client.
         session: SessionId,
     },
-    /// An operator has revoked the certificate of this client.
     #[error(
         "the certificate of this client is revoked: ask an operator for another one (`cairn auth rotate`)"
     )]
@@ -335,17 +336,13 @@ pub enum OpError {
     /// There was no reply within the timeout of the pool handle. The operation may still be executed.
     #[error("object '{object}': no reply within {after_ms} ms; see 'cairn health'")]
     TimedOut {
-        /// Name of the object.
         object: String,
         /// Timeout in milliseconds.
         after_ms: u64,
     },
     /// The reply does not match the request. This is a bug in the OSD or in this client.
     #[error("object '{object}': unexpected reply from the OSD")]
-    BadAnswer {
-        /// Name of the object.
-        object: String,
-    },
+    BadAnswer { object: String },
     /// A request to the monitors failed.
     #[error(transparent)]
     Monitors(#[from] CallError),

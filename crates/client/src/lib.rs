@@ -14,6 +14,7 @@
 //! | connections, timers, callers | `driver` |
 
 pub mod bench;
+mod canary;
 mod client;
 pub mod core;
 mod driver;
@@ -25,6 +26,8 @@ mod io;
 pub mod objects;
 mod probe;
 
+#[doc(hidden)]
+pub use canary::Canary;
 pub use client::{Client, ClientOptions, Pool};
 pub use error::ClientError;
 pub use io::{

@@ -13,8 +13,6 @@ use futures_util::future::BoxFuture;
 const STATUS_OBJECTS_MAX: usize = 1024;
 /// The store's block size. Smaller writes must read the rest of the block first.
 const PREFERRED_BYTES: u32 = 4096;
-/// Bytes of zeros per write where holes are not allowed.
-const ZEROS_LEN: usize = 1 << 20;
 
 /// An open image. Every write is durable on all replicas when it returns, so a flush has nothing to write.
 pub struct ImageDevice<I: ObjectIo>(Image<I>);
@@ -96,18 +94,9 @@ impl<I: ObjectIo> BlockDevice for ImageDevice<I> {
         self.0.discard(offset, len_bytes).await.map_err(failed)
     }
 
-    async fn write_zeroes(&self, offset: u64, len_bytes: u64, how: Zeroing) -> Result<(), IoError> {
-        if how.may_unmap {
-            return self.0.discard(offset, len_bytes).await.map_err(failed);
-        }
-        let zeros = Bytes::from_static(&[0; ZEROS_LEN]);
-        let mut done = 0;
-        while done < len_bytes {
-            let len = (len_bytes - done).min(ZEROS_LEN as u64);
-            self.0.write(offset + done, zeros.slice(..len as usize)).await.map_err(failed)?;
-            done += len;
-        }
-        Ok(())
+    /// Also frees the space if it is to stay allocated. Stored zeros would reserve nothing: writes take fresh blocks.
+    async fn write_zeroes(&self, offset: u64, len_bytes: u64, _: Zeroing) -> Result<(), IoError> {
+        self.0.discard(offset, len_bytes).await.map_err(failed)
     }
 
     async fn status(&self, offset: u64, len_bytes: u64, extents_max: usize) -> Result<Vec<Extent>, IoError> {

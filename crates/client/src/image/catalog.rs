@@ -225,9 +225,10 @@ pub async fn remove_by_id<I: ObjectIo>(
 }
 
 pub(super) async fn check_id(io: &impl ObjectIo, name: &str, id: &str) -> Result<(), ImageError> {
-    match id_of(io, name).await? == id {
-        true => Ok(()),
-        false => Err(ImageError::NotFound { pool: io.pool_name().into(), name: name.into() }),
+    if id_of(io, name).await? == id {
+        Ok(())
+    } else {
+        Err(ImageError::NotFound { pool: io.pool_name().into(), name: name.into() })
     }
 }
 
@@ -560,6 +561,10 @@ mod tests {
 
         async fn catch_up(&self, _: Epoch) -> Result<(), OpError> {
             Err(OpError::Closed)
+        }
+
+        fn now(&self) -> cairn_core::Steady {
+            cairn_core::Steady::default()
         }
 
         async fn sleep(&self, _: Duration) {}

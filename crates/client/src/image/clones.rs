@@ -50,7 +50,6 @@ impl<I: ObjectIo> ParentLink<I> {
 /// Pool and name of an image.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ImageRef {
-    /// Name of its pool.
     pub pool: String,
     /// Name of the image, or its id if it has no name (yet).
     pub image: String,
@@ -111,7 +110,9 @@ fn open_parent<'a, I: ObjectIo>(
         let name = name_of(&io, &parent.image).await?;
         let header = header_of(&io, &name, &parent.image).await?;
         let snap = snapshots::by_id(&io, &name, &parent.image, parent.snap).await?;
-        Image::at_snapshot(&io, &name, parent.image.clone(), header, snap).await
+        let image = Image::at_snapshot(&io, &name, parent.image.clone(), header, snap).await?;
+        image.inner.load_map_for_reads().await;
+        Ok(image)
     })
 }
 
@@ -535,13 +536,17 @@ impl<I: ObjectIo> Inner<I> {
     async fn copy_if_missing(&self, object: u64, at: At, parent: &ParentLink<I>) -> Result<(), ImageError> {
         let object_len = self.layout.object_len();
         let covered = (parent.overlap - object * object_len).min(object_len);
-        match run(&self.data, &data_object(&self.object_prefix, object), vec![OpKind::Stat.into()]).await {
-            Ok(_) => Ok(()),
-            Err(error) if error.is_not_found() => {
-                self.mark(Mark { objects: object..object + 1, is_removal: false }).await?;
-                self.copy_up(object, None, at, parent, covered).await.map(drop)
+        let name = data_object(&self.object_prefix, object);
+        loop {
+            match run(&self.data, &name, vec![OpKind::Stat.into()]).await {
+                Err(error) if error.is_not_found() => {}
+                found => return Ok(found.map(drop)?),
             }
-            Err(error) => Err(error.into()),
+            self.mark(Mark { objects: object..object + 1, is_removal: false }).await?;
+            if let Some(_turn) = self.copy_ups.begin(object) {
+                return self.copy_up(object, None, at, parent, covered).await.map(drop);
+            }
+            self.copy_ups.wait_for(object).await;
         }
     }
 }

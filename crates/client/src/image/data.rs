@@ -1,17 +1,15 @@
 //! The data of an image, in its objects and in those of its parent.
 
 use super::clones::ParentLink;
-use super::layout::{Extent, data_ranges, is_zero};
-use super::lost::mark_lost;
+use super::layout::Extent;
 use super::names::{FEATURE_DEEP_FLATTEN, data_object};
 use super::object_map::{Mark, ReadMap};
 use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of, snapshots};
 use crate::io::{At, ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
-use cairn_types::subtract;
-use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
+use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::NONE;
-use cairn_wire::{ErrorCode, Payload, Segment};
+use cairn_wire::{ErrorCode, Payload};
 use futures_util::future::join;
 use futures_util::stream::{self, Stream, StreamExt};
 use std::pin::Pin;
@@ -142,7 +140,11 @@ impl<I: ObjectIo> Inner<I> {
         let object = data_object(&self.object_prefix, extent.object);
         let mut pieces = Vec::with_capacity(1);
         let mut got = 0;
-        let read = self.read_object(&object, OpKind::Read { offset: extent.offset, len: extent.len }).await?;
+        let read = if self.is_absent(extent.object) {
+            None
+        } else {
+            self.read_object(&object, OpKind::Read { offset: extent.offset, len: extent.len }).await?
+        };
         self.verify_object(extent.object, read.as_ref().map(|answer| answer.user_version)).await?;
         match read {
             Some(OpAnswer { results, data, .. }) => {
@@ -262,7 +264,7 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Operation that carries out an edit of an existing object.
-    fn operation(&self, extent: Extent, edit: &Edit) -> (OpKind, Payload) {
+    pub fn operation(&self, extent: Extent, edit: &Edit) -> (OpKind, Payload) {
         let Extent { offset, len, .. } = extent;
         match edit {
             Edit::Write(data, _) => (OpKind::Write { offset, len }, Payload::of(offset, data.clone())),
@@ -270,103 +272,6 @@ impl<I: ObjectIo> Inner<I> {
                 (OpKind::Truncate { size: offset }, Payload::none())
             }
             Edit::Discard => (OpKind::Zero { offset, len }, Payload::none()),
-        }
-    }
-
-    /// Changes an object that shows the parent's data if it does not exist.
-    async fn edit_clone(
-        &self,
-        extent: Extent,
-        edit: &Edit,
-        at: At,
-        parent: &ParentLink<I>,
-        covered: u64,
-    ) -> Result<(), ImageError> {
-        let object = data_object(&self.object_prefix, extent.object);
-        let flags = if matches!(edit, Edit::Discard) { OpFlags::FULL_TRY } else { OpFlags::default() };
-        let mut is_for_snapshots = self.is_deep(&at);
-        loop {
-            let (op, data) = self.operation(extent, edit);
-            // Without `Stat`, the operation would create the object or have no effect.
-            let ops = vec![OpKind::Stat.into(), op.into()];
-            match self.data.operate_at(&object, at.clone(), ops, data, flags).await {
-                Err(error) if error.is_not_found() => {}
-                changed => return Ok(changed.map(drop)?),
-            }
-            let edit = (!std::mem::take(&mut is_for_snapshots)).then_some((extent, edit));
-            if self.copy_up(extent.object, edit, at.clone(), parent, covered).await? && edit.is_some() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Creates an object with the parent's data and an edit. Both take effect together, so a crash leaves
-    /// either the parent's data or the whole object. Returns false if the object already exists.
-    pub async fn copy_up(
-        &self,
-        object: u64,
-        edit: Option<(Extent, &Edit)>,
-        mut at: At,
-        parent: &ParentLink<I>,
-        covered: u64,
-    ) -> Result<bool, ImageError> {
-        let edited = edit.map_or(0..0, |(extent, _)| extent.offset..extent.offset + extent.len);
-        // The parent is not read if the edit replaces all of it.
-        let (mut content, mut lost) = (Vec::new(), Vec::new());
-        if edited.start > 0 || edited.end < covered {
-            (content, lost) =
-                parent.image.read_what_is_left(object * self.layout.object_len(), covered).await?;
-        }
-        let (from, to) = (edited.start as usize, edited.end as usize);
-        match edit {
-            Some((_, Edit::Write(data, _))) => {
-                content.resize(content.len().max(to), 0);
-                content[from..to].copy_from_slice(data);
-            }
-            Some((_, Edit::Discard)) if !content.is_empty() => {
-                let to = to.min(content.len());
-                let gone = &mut content[from.min(to)..to];
-                if is_zero(gone) && lost.is_empty() {
-                    return Ok(true);
-                }
-                gone.fill(0);
-            }
-            // An empty object hides the parent.
-            Some((_, Edit::Discard)) => {}
-            None if is_zero(&content) && lost.is_empty() => return Ok(true),
-            None if self.is_deep(&at) => {
-                Box::pin(self.mark_in_snapshots(object, &at)).await?;
-                at = At::Head;
-            }
-            None => {}
-        }
-        let content = Bytes::from(content);
-        let mut ranges = data_ranges(&content);
-        if let (true, Some(first), Some(last)) = (ranges.len() + 2 > OPS_MAX, ranges.first(), ranges.last()) {
-            let all = first.start..last.end;
-            ranges.clear();
-            ranges.push(all);
-        }
-        let mut ops: Vec<Op> = vec![OpKind::Create { exclusive: true }.into()];
-        // What the parent has lost must not become zeros.
-        if let Some((extent, _)) = edit {
-            lost = subtract(&lost, &[(extent.offset, extent.len)]);
-        }
-        let mut payload = Payload::none();
-        for range in ranges {
-            let (offset, len) = (range.start as u64, range.len() as u64);
-            ops.push(OpKind::Write { offset, len }.into());
-            // The range is not empty, which would be the only reason to fail.
-            Segment::new(offset, content.slice(range)).into_iter().for_each(|part| payload.push(part));
-        }
-        ops.extend((!lost.is_empty()).then(|| mark_lost(&lost)));
-        // An empty object takes almost no space.
-        let flags = if payload.is_empty() { OpFlags::FULL_TRY } else { OpFlags::default() };
-        let name = data_object(&self.object_prefix, object);
-        match self.data.operate_at(&name, at, ops, payload, flags).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.code() == Some(ErrorCode::EXIST) => Ok(false),
-            Err(error) => Err(error.into()),
         }
     }
 

@@ -6,6 +6,7 @@
 
 use super::call::{self, Owner};
 use super::error::ImageError;
+use super::lease::Lease;
 use super::names::LOCK_COOKIE_PREFIX;
 use super::notice::{Notice, decode_response};
 use super::users::{self, UserKind};
@@ -48,7 +49,6 @@ pub enum LockPolicy {
 /// Owner of a lock for which this client waits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LockOwner {
-    /// Session of the owner.
     pub session: SessionId,
     /// Address of the owner when it acquired the lock.
     pub addr: IpAddr,
@@ -80,6 +80,9 @@ pub struct ImageLock {
     /// Whether the lock is held, readable without waiting for `state`. Two clients that both wait for the
     /// lock must still answer each other's requests.
     holding: AtomicBool,
+    /// Whether a request to release the lock was sent since it was acquired.
+    is_releasing: AtomicBool,
+    lease: Lease,
     /// Whether the image was closed. A lock that it acquired after that would stay behind without a watch, and the
     /// next client would fence this one.
     closed: AtomicBool,
@@ -108,6 +111,8 @@ impl ImageLock {
             policy,
             asks_rbd: AtomicBool::new(policy == LockPolicy::HandOver),
             holding: AtomicBool::new(false),
+            is_releasing: AtomicBool::new(false),
+            lease: Lease::default(),
             closed: AtomicBool::new(false),
             lost: Mutex::new(None),
             waits_for: watch::Sender::new(None),
@@ -162,6 +167,7 @@ impl ImageLock {
                 acquired?;
                 prepared().await?;
                 *state = State::Held { cookie };
+                self.is_releasing.store(false, Ordering::Release);
                 self.holding.store(true, Ordering::Release);
             }
         }
@@ -177,6 +183,14 @@ impl ImageLock {
         self.holding.load(Ordering::Acquire)
     }
 
+    /// Returns whether this image holds the lock, and nobody else can have got it.
+    pub fn is_certain<I: ObjectIo>(&self, subject: &Subject<'_, I>) -> bool {
+        self.is_held()
+            && !self.is_releasing.load(Ordering::Acquire)
+            && self.lost.lock().is_none()
+            && self.lease.holds(subject)
+    }
+
     /// Makes sure that the lock is not acquired again.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
@@ -190,6 +204,8 @@ impl ImageLock {
     pub async fn release<I: ObjectIo>(&self, subject: Subject<'_, I>) -> Result<(), ImageError> {
         let mut state = self.state.write().await;
         let (State::Held { cookie } | State::Asked { cookie }) = &*state else { return Ok(()) };
+        // The next owner may write before the answer is here.
+        self.is_releasing.store(true, Ordering::Release);
         let released = match call::run_even_full(subject.io, subject.header, vec![call::unlock(cookie)]).await
         {
             Ok(_) => true,
@@ -303,7 +319,6 @@ pub async fn is_alive<I: ObjectIo>(subject: &Subject<'_, I>, owner: &Owner) -> R
     }))
 }
 
-/// Returns the watchers of an object.
 pub async fn watchers(io: &impl ObjectIo, object: &str) -> Result<Vec<Watcher>, OpError> {
     let answer = call::run(io, object, vec![OpKind::ListWatchers.into()]).await?;
     match answer.results.into_iter().next().map(|result| result.output) {
@@ -409,6 +424,10 @@ mod tests {
         async fn catch_up(&self, epoch: Epoch) -> Result<(), OpError> {
             self.0.lock().push(epoch);
             Ok(())
+        }
+
+        fn now(&self) -> cairn_core::Steady {
+            cairn_core::Steady::default()
         }
 
         async fn sleep(&self, _: Duration) {}

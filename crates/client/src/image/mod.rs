@@ -11,8 +11,8 @@
 //! | readers whose image is removed or replaced | `readers` |
 //! | rollbacks by librbd | `rbd_rollback` |
 //! | snapshots | `snapshots` |
-//! | clones and their parents | `clones` |
-//! | the exclusive lock | `lock` |
+//! | clones and their parents | `clones`; copies of their objects `copy_up` |
+//! | the exclusive lock | `lock`, `lease` |
 //! | work that the owner of the lock does for others | `tasks` |
 //! | the same between this client and librbd | `rbd_peers` |
 //! | namespaces and data pools | `places` |
@@ -38,6 +38,7 @@
 mod call;
 mod catalog;
 mod clones;
+mod copy_up;
 mod data;
 mod deep_flatten;
 mod diff;
@@ -46,6 +47,7 @@ mod filling;
 mod holes;
 mod in_use;
 mod layout;
+mod lease;
 mod lock;
 mod lost;
 mod metadata;
@@ -244,6 +246,9 @@ struct Inner<I: ObjectIo> {
     parent_changes: AtomicU64,
     writes: Writes,
     marks: Marks,
+    /// Set for parents.
+    snapshot_map: OnceLock<ReadMap>,
+    copy_ups: copy_up::CopyUps,
     filling: tokio::sync::Mutex<Filling>,
     /// Number of objects that the owner of the lock has copied from the parent, from the first.
     flattened: AtomicU64,
@@ -455,6 +460,8 @@ impl<I: ObjectIo> Image<I> {
                 parent_changes: AtomicU64::new(0),
                 writes: Writes::new(links.snaps.clone()),
                 marks: Marks::default(),
+                snapshot_map: OnceLock::new(),
+                copy_ups: copy_up::CopyUps::default(),
                 filling: tokio::sync::Mutex::default(),
                 flattened: AtomicU64::new(0),
                 alone: tokio::sync::Mutex::new(()),
@@ -810,6 +817,7 @@ impl<I: ObjectIo> Inner<I> {
     async fn release_lock(&self) -> Result<(), ImageError> {
         let _alone = self.alone.lock().await;
         self.settle_map_if_owner().await;
+        self.remove_marks_ahead().await;
         self.lock.release(self.subject()?).await
     }
 

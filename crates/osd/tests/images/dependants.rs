@@ -124,9 +124,10 @@ fn an_image_that_cannot_be_used_can_be_renamed_trashed_and_removed() {
             let id = info(&io, "web").await.unwrap().id;
             rename(&io, "web", "broken").await.unwrap();
             to_trash(&io, "broken").await.restore(&io, "web").await.unwrap();
-            match by_trash {
-                true => to_trash(&io, "web").await.delete(&io, |_, _| {}).await.unwrap(),
-                false => remove_with_snapshots(&io, "web").await,
+            if by_trash {
+                to_trash(&io, "web").await.delete(&io, |_, _| {}).await.unwrap()
+            } else {
+                remove_with_snapshots(&io, "web").await
             }
             assert!(!pools.objects().iter().any(|object| object.contains(&id)), "{state}");
         });

@@ -1,10 +1,11 @@
 //! The client's image code over the real object classes, in memory. A model knows the content of every image and
 //! snapshot.
 //!
-//! `CAIRN_IMAGE_SEED=n` runs one seed of the random test, `CAIRN_IMAGE_SEEDS=n` that many, and
-//! `CAIRN_IMAGE_STEPS=n` makes each longer.
+//! `CAIRN_SEED=n` runs one seed of the random test, `CAIRN_RUNS=n` that many, and
+//! `CAIRN_STEPS=n` makes each longer.
 
 mod copies;
+mod costs;
 mod dependants;
 mod filling;
 mod flatten;
@@ -23,6 +24,7 @@ use crate::store;
 use bytes::Bytes;
 use cairn_client::ObjectIo;
 use cairn_client::image::*;
+use cairn_core::kit::seeds;
 use cairn_types::PoolId;
 use cairn_wire::ceph::Writer;
 use cairn_wire::op::{OpFlags, OpKind};
@@ -84,11 +86,8 @@ impl model::Clients for Pools {
 
 #[test]
 fn images_snapshots_and_clones_are_as_a_model_says() {
-    let number = |name| std::env::var(name).ok().map(|number: String| number.parse::<u64>().unwrap());
-    let steps = number("CAIRN_IMAGE_STEPS").unwrap_or(400);
-    let all = 0..number("CAIRN_IMAGE_SEEDS").unwrap_or(8);
-    let seeds = number("CAIRN_IMAGE_SEED").map_or(all, |seed| seed..seed + 1);
-    for seed in seeds {
+    let steps = seeds::number("CAIRN_STEPS").unwrap_or(400);
+    for seed in seeds::range(0..8) {
         println!("seed {seed}");
         run(async {
             let pools = Pools::new(seed);

@@ -465,9 +465,10 @@ impl<C: Clients> World<C> {
                 let comparison = Comparison::open(&self.clients[0], name, from, *to).await.unwrap();
                 for change in comparison.changes().try_collect::<Vec<_>>().await.unwrap() {
                     let range = change.offset as usize..(change.offset + change.len) as usize;
-                    match change.has_data {
-                        true => found[range.clone()].copy_from_slice(&after[range]),
-                        false => found[range].fill(0),
+                    if change.has_data {
+                        found[range.clone()].copy_from_slice(&after[range])
+                    } else {
+                        found[range].fill(0)
                     }
                 }
                 assert!(found == *after, "changes of {name} from {from:?} to {to:?} are incomplete");
@@ -497,10 +498,7 @@ impl<C: Clients> World<C> {
                     }
                 }
                 image.close().await.unwrap();
-                match has_clones {
-                    true => left.push(name),
-                    false => remove(io, &name, |_, _| {}).await.unwrap(),
-                }
+                if has_clones { left.push(name) } else { remove(io, &name, |_, _| {}).await.unwrap() }
             }
             assert!(left.len() < before, "images that need each other: {left:?}");
         }

@@ -4,6 +4,7 @@
 use super::store::{Group, Object, operate};
 use bytes::Bytes;
 use cairn_client::{Ack, At, Listing, Notice, ObjectIo, OpAnswer, OpError, Watch, WatchHandler};
+use cairn_core::Steady;
 use cairn_core::kit::Rng;
 use cairn_osd::object::{
     Executed, LOST_XATTR, ObjectState, Sender, Stamp, View, WatchChange, apply, execute, kind_of,
@@ -24,6 +25,9 @@ use tokio::task::yield_now;
 
 /// Times that a notification lets others run before it counts the missing acknowledgements.
 const NOTIFY_TURNS: usize = 20_000;
+
+/// Shortest time after which an OSD ends the watch of a silent client.
+const WATCH_GRACE_MS: u64 = 5_000;
 
 struct Watching {
     client: u64,
@@ -50,6 +54,10 @@ struct State {
     fails_next_attribute: bool,
     /// Executed calls to methods of classes.
     calls: BTreeMap<String, u64>,
+    /// Reads of data so far.
+    reads: u64,
+    /// It stands still until a watch ends.
+    now: Steady,
     rng: Rng,
 }
 
@@ -87,6 +95,8 @@ impl Pools {
             refuses_next_mark: false,
             fails_next_attribute: false,
             calls: BTreeMap::new(),
+            reads: 0,
+            now: Steady::default(),
             rng: Rng::new(seed),
         })))
     }
@@ -159,7 +169,21 @@ impl Pools {
 
     /// Ends all watches without the knowledge of their clients, which then miss notifications.
     pub fn expire_watches(&self) {
-        self.state().watching.clear();
+        let mut state = self.state();
+        state.watching.clear();
+        state.now = state.now.plus_ms(WATCH_GRACE_MS);
+    }
+
+    /// Ends the watches of a client that was paused for too long. It has not heard of that when it goes on.
+    pub fn pause(&self, io: &MemPool) {
+        let mut state = self.state();
+        state.bury(io.client);
+        state.dead.remove(&io.client);
+    }
+
+    /// Number of reads of data objects so far.
+    pub fn reads(&self) -> u64 {
+        self.state().reads
     }
 
     /// Number of requests so far.
@@ -222,6 +246,8 @@ impl State {
             assert!(!self.removed_snaps.contains(&snap), "{object} is rolled back to a removed snapshot");
         }
         self.version += 1;
+        self.reads +=
+            u64::from(object.starts_with("rbd_data.") && matches!(ops[0].kind, OpKind::Read { .. }));
         for op in &ops {
             if let OpKind::Call { method, .. } = &op.kind {
                 *self.calls.entry(method.to_string()).or_default() += 1;
@@ -285,6 +311,7 @@ impl State {
     /// Ends the watches of a dead client.
     fn bury(&mut self, client: u64) {
         self.dead.insert(client);
+        self.now = self.now.plus_ms(WATCH_GRACE_MS);
         for watching in self.watching.extract_if(.., |watching| watching.client == client).collect::<Vec<_>>()
         {
             let unwatch = OpKind::Watch { cookie: watching.cookie, action: WatchAction::Unwatch };
@@ -496,6 +523,10 @@ impl ObjectIo for MemPool {
 
     async fn catch_up(&self, _: Epoch) -> Result<(), OpError> {
         Ok(())
+    }
+
+    fn now(&self) -> Steady {
+        self.pools.state().now
     }
 
     async fn sleep(&self, duration: Duration) {

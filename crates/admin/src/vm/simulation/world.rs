@@ -237,6 +237,10 @@ macro_rules! delegate {
 }
 
 impl ObjectIo for Process {
+    fn now(&self) -> cairn_core::Steady {
+        self.io.now()
+    }
+
     delegate! {
         operate_at(object: &str, at: At, ops: Vec<Op>, data: Payload, flags: OpFlags) -> Result<OpAnswer, OpError>;
         next_snap() -> Result<SnapId, OpError>;

@@ -10,6 +10,8 @@
 //!
 //! [`cairn_wire::rbd::object_map`] has the format and the states.
 
+mod ahead;
+mod reads;
 mod stored;
 mod versions;
 
@@ -21,6 +23,7 @@ use super::names::{FEATURE_OBJECT_MAP, RESTORING, map_object, snap_map_object};
 use super::writes::Write;
 use super::{ImageError, Inner, LockPolicy, snapshots};
 use crate::io::{ObjectIo, OpError};
+use ahead::Ahead;
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind};
@@ -65,6 +68,7 @@ struct Known {
     before: Option<Arc<ObjectMap>>,
     /// A new snapshot of the image, whose map is to get the earlier changes, and its number of objects.
     due: Option<(SnapId, u64)>,
+    ahead: Ahead,
 }
 
 impl Known {
@@ -106,9 +110,10 @@ impl Mark {
     fn update(&self) -> Op {
         call("rbd", "object_map_update", |out| {
             out.u64(self.objects.start).u64(self.objects.end).u8(EXISTS);
-            match self.is_removal {
-                true => out.u8(1).u8(EXISTS_CLEAN),
-                false => out.u8(0),
+            if self.is_removal {
+                out.u8(1).u8(EXISTS_CLEAN)
+            } else {
+                out.u8(0)
             };
         })
     }
@@ -136,6 +141,40 @@ impl Marks {
         } else {
             now.is_all(start..end, EXISTS)
         }
+    }
+
+    /// Marks objects in memory if the stored map has them ahead. Returns whether it did.
+    fn add_in_memory(&self, mark: &Mark) -> bool {
+        let mut known = self.known.write();
+        let Some(known) = known.as_mut().filter(|known| known.ahead.covers(&mark.objects)) else {
+            return false;
+        };
+        known.now.replace(mark.objects.clone(), |state| mark.state(state));
+        true
+    }
+
+    /// Lets all further marks wait for the stored map, which is about to get those that are in memory now.
+    fn stop_marking_in_memory(&self) {
+        self.known.write().iter_mut().for_each(|known| known.ahead.forget());
+    }
+
+    /// Returns what the stored map is to get for these marks, and its size if these are whole groups.
+    fn to_store(&self, marks: &[Mark]) -> (Vec<Mark>, Option<u64>) {
+        let mut known = self.known.write();
+        let is_write = marks.iter().any(|mark| !mark.is_removal);
+        let Some(known) = known.as_mut().filter(|_| is_write) else { return (marks.to_vec(), None) };
+        if !known.ahead.begin_update() {
+            return (marks.to_vec(), None);
+        }
+        // The map may be larger than the image, for the sake of its snapshots.
+        let objects = known.now.objects().min(self.objects.load(Ordering::Acquire));
+        let widen = |mark: &Mark| {
+            if mark.is_removal {
+                return mark.clone();
+            }
+            Mark { objects: ahead::widened(&mark.objects, objects), is_removal: false }
+        };
+        (merged(marks.iter().map(widen).collect()), Some(objects))
     }
 
     fn change(&self, change: impl FnOnce(&mut ObjectMap)) {
@@ -268,7 +307,7 @@ impl<I: ObjectIo> Inner<I> {
         let mut known = self.marks.known.write();
         match &mut *known {
             Some(known) => known.now.join(&map),
-            None => *known = Some(Known { now: map, before: None, due: None }),
+            None => *known = Some(Known { now: map, before: None, due: None, ahead: Ahead::default() }),
         }
         *keeper = Some(value.clone());
         Ok(OpKind::CompareXattr { name: name(), value })
@@ -289,28 +328,46 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Marks objects that are to change.
     pub async fn mark(&self, mark: Mark) -> Result<(), ImageError> {
-        if self.marks.has(&mark) {
+        if self.marks.has(&mark) || self.marks.add_in_memory(&mark) {
             return Ok(());
         }
         self.marks.wanted.lock().push(mark.clone());
         let mut keeper = self.marks.keeper.lock().await;
         // Whoever changed the map before has marked what was waiting.
-        if self.marks.has(&mark) {
+        if self.marks.has(&mark) || self.marks.add_in_memory(&mark) {
             return Ok(());
         }
         let mut wanted = std::mem::take(&mut *self.marks.wanted.lock());
         wanted.push(mark);
         for marks in merged(wanted).chunks(OPS_MAX - 1) {
+            let (stored, map_objects) = self.marks.to_store(marks);
             self.update_map(&mut keeper, |condition| {
-                let ops = [condition.into()].into_iter().chain(marks.iter().map(Mark::update)).collect();
+                let ops = [condition.into()].into_iter().chain(stored.iter().map(Mark::update)).collect();
                 (ops, Payload::none())
             })
             .await?;
-            self.marks.change(|now| {
-                marks.iter().for_each(|mark| now.replace(mark.objects.clone(), |state| mark.state(state)));
-            });
+            let mut known = self.marks.known.write();
+            let Some(known) = &mut *known else { continue };
+            for mark in marks {
+                known.now.replace(mark.objects.clone(), |state| mark.state(state));
+                if let (Some(map_objects), false) = (map_objects, mark.is_removal) {
+                    known.ahead.add(&mark.objects, map_objects);
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Makes the stored map exact again, for whoever reads it after this owner. Does not acquire the lock.
+    pub async fn remove_marks_ahead(&self) {
+        let Some(_held) = self.lock.if_held().await else { return };
+        if !self.marks.known.read().as_ref().is_some_and(|known| known.ahead.has_surplus) {
+            return;
+        }
+        // The map then names more objects than have changed.
+        if let Err(error) = self.add_changes(|_| {}).await {
+            tracing::info!(image = self.name, %error, "cannot store the exact object map");
+        }
     }
 
     /// Changes the stored map. `request` gets the condition for its operations.
@@ -414,6 +471,7 @@ impl<I: ObjectIo> Inner<I> {
         if objects <= PIECE_OBJECTS {
             // OSDs need not read anything for this.
             let without_earlier = |condition| {
+                self.marks.stop_marking_in_memory();
                 let known = self.marks.known.read();
                 let (mut ops, data) =
                     replacement(condition, known.as_ref().map_or(&ObjectMap::default(), |known| &known.now));
@@ -431,6 +489,7 @@ impl<I: ObjectIo> Inner<I> {
             let Some(marked) = marked else { continue };
             // New marks have their turn between the pieces.
             let without_earlier = |condition: OpKind| {
+                self.marks.stop_marking_in_memory();
                 let known = self.marks.known.read();
                 let updates = known.iter().flat_map(|known| unmark(marked.clone(), &known.now));
                 ([condition.into(), set_since(snap)].into_iter().chain(updates).collect(), Payload::none())
@@ -478,12 +537,16 @@ impl<I: ObjectIo> Inner<I> {
         }
         let mut keeper = self.marks.keeper.lock().await;
         let joined = |condition| {
+            self.marks.stop_marking_in_memory();
             let mut all = self.marks.known.read().as_ref().map(Known::all).unwrap_or_default();
             join(&mut all);
             replacement(condition, &all)
         };
         self.update_map(&mut keeper, joined).await?;
-        self.marks.change(join);
+        if let Some(known) = &mut *self.marks.known.write() {
+            join(&mut known.now);
+            known.ahead.has_surplus = false;
+        }
         Ok(())
     }
 

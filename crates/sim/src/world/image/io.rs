@@ -67,6 +67,8 @@ pub enum Ask {
 /// The queue of requests between a client's process and its image code.
 pub struct Desk {
     asks: Mutex<VecDeque<Ask>>,
+    /// Set by the world before the tasks run.
+    pub now: Mutex<cairn_core::Steady>,
     last_cookie: AtomicU64,
     last_number: AtomicU64,
     client: u64,
@@ -91,6 +93,7 @@ impl SimIo {
     pub fn new(client: u64, pool: PoolId) -> SimIo {
         SimIo(Arc::new(Desk {
             asks: Mutex::default(),
+            now: Mutex::default(),
             last_cookie: AtomicU64::new(0),
             last_number: AtomicU64::new(0),
             client,
@@ -168,6 +171,10 @@ impl ObjectIo for SimIo {
         let to = Slot::default();
         self.0.put(Ask::CatchUp { epoch, to: to.clone() });
         to.await.map(drop)
+    }
+
+    fn now(&self) -> cairn_core::Steady {
+        *lock(&self.0.now)
     }
 
     async fn sleep(&self, duration: Duration) {

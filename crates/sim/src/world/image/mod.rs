@@ -126,8 +126,10 @@ impl World {
         if !self.lives(Proc::Client(n), life) {
             return;
         }
+        let now = cairn_core::Steady(self.steady_us(Proc::Client(n)));
         let Some(user) = self.image_user(n) else { return };
         user.woken = false;
+        *tasks::lock(&user.io.0.now) = now;
         let ran = user.tasks.run();
         while let Some(ask) = self.image_user(n).and_then(|user| user.io.0.take()) {
             self.image_ask(n, ask);

@@ -46,7 +46,6 @@ async fn content(image: &Image<SimIo>) -> Result<Vec<u8>, ImageError> {
     image.read(0, image.size()).await.map(Piece::concat)
 }
 
-/// Reads an image, or one of its snapshots.
 async fn read(io: &SimIo, name: &str, snap: Option<&Snapshot>, notes: &Notes) -> Result<Vec<u8>, ImageError> {
     let image = match snap {
         Some(snap) => Image::open_snapshot(io, name, &snap.name).await?,
@@ -85,9 +84,10 @@ async fn compare(
     let changes: Vec<_> = versions.changes().try_collect().await?;
     for change in changes {
         let range = change.offset as usize..(change.offset + change.len) as usize;
-        match change.has_data {
-            true => patched[range.clone()].copy_from_slice(&new[range]),
-            false => patched[range].fill(0),
+        if change.has_data {
+            patched[range.clone()].copy_from_slice(&new[range])
+        } else {
+            patched[range].fill(0)
         }
     }
     let image = match at {
