@@ -1,4 +1,6 @@
 //! Machines with IPv6, with two addresses, and with an address that only leads to them.
+//!
+//! Needs: root
 
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::load::{Blocks, Load};

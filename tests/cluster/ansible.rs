@@ -1,4 +1,6 @@
 //! The Ansible collection, run by `ansible-core`. The playbooks in `ansible` assert their own results.
+//!
+//! Needs: root, e2fsprogs, nftables, guests, ansible
 
 use crate::harness::debian::{Debian, package};
 use crate::harness::hosts::{Host, Hosts};
@@ -39,6 +41,7 @@ fn changes(said: &str) -> Vec<u32> {
     said.split_whitespace().filter_map(|word| word.strip_prefix("changed=")?.parse().ok()).collect()
 }
 
+// Needs: managed
 #[test]
 fn the_role_makes_one_healthy_cluster_and_then_changes_nothing() {
     let hosts = Hosts::new(3);

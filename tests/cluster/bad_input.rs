@@ -161,6 +161,7 @@ fn a_client_that_is_too_old_is_told_to_be_upgraded() {
     cluster.refused(&["image", "ls", "vms"], "speaks 1 to 1: upgrade client.admin");
 }
 
+// Needs: nbd
 #[test]
 fn a_full_cluster_says_so_keeps_what_it_has_and_goes_on_when_there_is_room() {
     let cluster = Cluster::up("1GiB");

@@ -1,4 +1,6 @@
 //! Bridges that cairn creates, on the cards that carry the cluster.
+//!
+//! Needs: root, nftables
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::soon;

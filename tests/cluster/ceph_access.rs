@@ -1,4 +1,6 @@
 //! Who gets in over the Ceph protocol, and in which modes.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::nbd::{Command, Nbd};

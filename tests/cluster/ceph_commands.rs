@@ -1,4 +1,6 @@
 //! What `ceph` answers to tutorials, monitoring scripts and OpenNebula.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::soon;

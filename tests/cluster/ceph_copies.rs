@@ -1,4 +1,6 @@
 //! Copies of images that RBD clients write, roll back and describe.
+//!
+//! Needs: rbd
 
 use crate::copies::{LEN, create_disk, export_during, snapshots};
 use crate::harness::ceph::{self, CephClient};

@@ -1,4 +1,6 @@
 //! fio writes and verifies through librbd while daemons die, OSDs are overloaded and the pool splits.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::CephClient;
 use crate::harness::{Cluster, SOON, report_time, soon};

@@ -1,4 +1,6 @@
 //! RBD groups beside cairn's own client. `./test --long ceph` has Ceph's tests of them.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::served::Served;

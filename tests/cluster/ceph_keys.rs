@@ -1,4 +1,6 @@
 //! Keys that change, and keys for one namespace.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::guest::Guest;
@@ -35,6 +37,7 @@ fn finish(mut qemu: Child) {
     assert!(qemu.wait().unwrap().success());
 }
 
+// Needs: e2fsprogs, guests
 #[test]
 fn a_key_gains_a_pool_under_a_guest_and_loses_one_only_by_force() {
     let cluster = ceph::cluster();

@@ -1,4 +1,6 @@
 //! What Ceph's clients get from monitors and mgrs.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::{soon, tools};

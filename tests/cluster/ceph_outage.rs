@@ -1,4 +1,6 @@
 //! A machine loses power, and with it the monitor and an OSD of Ceph's clients. Their writes resume.
+//!
+//! Needs: root, rbd
 
 use crate::harness::guest::Guest;
 use crate::harness::hosts::{Host, Hosts};
@@ -51,6 +53,7 @@ fn librbd_guests_without_a_configuration_write_on() {
 }
 
 /// Each device is a client of its own, and keeps the monitor that it was given.
+// Needs: e2fsprogs, guests
 #[test]
 fn linux_writes_on_without_its_monitor() {
     const DEVICES: usize = 9;

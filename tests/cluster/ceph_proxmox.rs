@@ -1,4 +1,6 @@
 //! The 19 commands that Proxmox VE's storage plugin and QEMU run in the life of a disk.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use serde_json::{Value, json};

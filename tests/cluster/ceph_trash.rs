@@ -1,4 +1,6 @@
 //! The mgr's tasks and purge schedules for the trash.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::{Cluster, soon};

@@ -1,4 +1,6 @@
 //! No machine is special: certificates are signed and renewed whichever is lost, and whatever the clocks do.
+//!
+//! Needs: root, qemu-utils
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::console;
@@ -278,6 +280,7 @@ fn gateways_and_mirrors_outlive_their_first_certificates() {
     gateway.wait().unwrap();
 }
 
+// Needs: guests
 #[test]
 #[ignore = "takes eight minutes; `./test --long processes` runs it"]
 fn a_guest_outlives_all_original_machines_and_ten_years() {

@@ -1,4 +1,6 @@
 //! What a guest, its QEMU and the parser of an upload can reach. All servers are the test's own, in its namespaces.
+//!
+//! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::processes;

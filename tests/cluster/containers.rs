@@ -1,4 +1,6 @@
 //! Containers, and what cairn knows of a guest. The template has only busybox.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::hosts::Host;
 use crate::harness::vm::terminal;

@@ -1,4 +1,6 @@
 //! The package on three fresh Debian machines, with the commands of `docs/guide/machines.md`.
+//!
+//! Needs: root, qemu-utils, package
 
 use crate::harness::debian::{Debian, package};
 use crate::harness::hosts::{Host, Hosts};

@@ -1,4 +1,6 @@
 //! The API against its own description (`/api/openapi.json`). Schemathesis makes valid and invalid requests from it.
+//!
+//! Needs: schemathesis
 
 use crate::harness::{Cluster, SOON, tools};
 use crate::users::{addresses, ask};

@@ -1,4 +1,6 @@
 //! OSDs on block devices that udev examines, and that change their names.
+//!
+//! Needs: root
 
 use crate::harness::{Cluster, SOON, soon, tools};
 use std::fs::File;

@@ -30,6 +30,7 @@ fn recovered_bytes(host: &Host) -> f64 {
     host.metric("cairn_osd_recovery_bytes_total")
 }
 
+// Needs: root
 #[test]
 fn a_load_elsewhere_survives_a_machine_and_its_cables() {
     let hosts = Hosts::with_cluster(3, "1GiB");
@@ -90,6 +91,7 @@ fn a_load_elsewhere_survives_a_machine_and_its_cables() {
 }
 
 /// The machine that fails has the leading monitor and the active mgr.
+// Needs: root
 #[test]
 fn a_load_elsewhere_survives_a_machine_without_power() {
     let hosts = Hosts::with_cluster(3, "1GiB");
@@ -109,6 +111,7 @@ fn a_load_elsewhere_survives_a_machine_without_power() {
     load.stop().blocks.verify(&served.socket);
 }
 
+// Needs: root
 #[test]
 fn lost_monitors_are_rebuilt_from_the_osds() {
     let hosts = Hosts::with_cluster(3, "1GiB");
@@ -168,6 +171,7 @@ fn rebuild_on_terminal(cluster: &Cluster, before_the_answer: impl FnOnce()) -> S
     String::from_utf8(printed).unwrap()
 }
 
+// Needs: script
 #[test]
 fn monitors_that_come_back_before_the_answer_are_not_replaced() {
     let cluster = Cluster::small("1GiB");
@@ -189,6 +193,7 @@ fn monitors_that_come_back_before_the_answer_are_not_replaced() {
     cluster.wait_until_clean(SOON);
 }
 
+// Needs: root
 #[test]
 fn two_machines_and_a_witness_survive_each_of_them() {
     let hosts = Hosts::new(3);

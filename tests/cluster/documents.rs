@@ -1,4 +1,6 @@
 //! The commands in the documents for new users must work as described.
+//!
+//! Needs: qemu-utils
 
 use crate::harness::{Cluster, soon};
 use std::net::{TcpListener, TcpStream};
@@ -101,6 +103,7 @@ fn the_disk_of_the_readme_is_made_served_filled_and_survives_a_kill() {
     assert!(served.is_some());
 }
 
+// Needs: root, e2fsprogs, nftables, guests
 #[test]
 fn the_failover_of_the_readme_kills_the_node_of_the_vm() {
     let cluster = Cluster::up("1GiB");
@@ -117,6 +120,7 @@ fn the_failover_of_the_readme_kills_the_node_of_the_vm() {
     soon("the VM runs elsewhere", || vm()["node"] != first && vm()["state"] == "started");
 }
 
+// Needs: nbd
 #[test]
 fn the_client_example_and_nbd_over_tls_work_as_documented() {
     let cluster = Cluster::small("1GiB");
@@ -138,6 +142,7 @@ fn the_client_example_and_nbd_over_tls_work_as_documented() {
     }
 }
 
+// Needs: fio
 #[test]
 fn the_parts_of_the_readme_run_by_themselves() {
     let cluster = Cluster::new();

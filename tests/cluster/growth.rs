@@ -1,4 +1,6 @@
 //! A cluster gets more disks, and can use their space without an operator's help.
+//!
+//! Needs: fio
 
 use crate::harness::fio::Fio;
 use crate::harness::served::Served;

@@ -1,4 +1,6 @@
 //! Guests of a plain QEMU on the disk of a gateway.
+//!
+//! Needs: e2fsprogs, guests
 
 use crate::harness::guest::Guest;
 use crate::harness::served::Served;

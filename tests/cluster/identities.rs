@@ -1,4 +1,6 @@
 //! People whom a provider of identities signs in. curl is the browser.
+//!
+//! Needs: curl
 
 use crate::harness::{Cluster, soon};
 use crate::users::{addresses, ask};

@@ -1,4 +1,6 @@
 //! Disk images used with the tools of operators: qemu-img, libnbd's tools and fio.
+//!
+//! Needs: nbd, qemu-utils
 
 use crate::harness::Cluster;
 use crate::harness::served::Served;
@@ -31,6 +33,7 @@ fn copy(from: &Path, into: &Path) {
     assert!(done.success(), "cp {}", from.display());
 }
 
+// Needs: e2fsprogs
 #[test]
 fn a_real_disk_image_comes_back_identical() {
     let cluster = Cluster::up("4GiB");
@@ -85,6 +88,7 @@ fn a_real_disk_image_comes_back_identical() {
     assert!(map.as_array().unwrap().iter().all(|part| part["description"] == "hole,zero"), "{map}");
 }
 
+// Needs: fio
 #[test]
 fn fio_verifies_every_block_it_wrote() {
     let cluster = Cluster::up("2GiB");

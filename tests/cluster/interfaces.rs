@@ -1,5 +1,7 @@
 //! Today's program offers all that the last release offered: commands, flags, JSON fields, configuration keys, HTTP
 //! routes, health codes and metrics. `tests/interface/README.md` explains the lists.
+//!
+//! Needs: namespace, curl
 
 use crate::harness::released::{FAR, MACHINES, Released, document, isolated, path};
 use crate::harness::{SOON, soon, tools};
@@ -574,12 +576,11 @@ impl Offers {
                     clusters.json("osd ls --conf far/cairn.toml")["osds"][1]["up"] == false
                 });
             }
-            let printed = match ENDLESS.contains(&name.as_str()) {
-                true => first_document(clusters, line),
-                false => {
-                    let line = line.replace("BACKUP", &backup).replace("JOIN", &join);
-                    clusters.try_json(&line).unwrap_or_else(|said| panic!("{said}"))
-                }
+            let printed = if ENDLESS.contains(&name.as_str()) {
+                first_document(clusters, line)
+            } else {
+                let line = line.replace("BACKUP", &backup).replace("JOIN", &join);
+                clusters.try_json(&line).unwrap_or_else(|said| panic!("{said}"))
             };
             for (key, last) in [("join", &mut join), ("backup", &mut backup)] {
                 if let Some(string) = printed[key].as_str() {

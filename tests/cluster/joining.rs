@@ -1,5 +1,7 @@
 //! Machines that join again with other addresses, and machines that must not join: each is told why in one
 //! sentence, and nothing is left behind.
+//!
+//! Needs: root
 
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::{is_clean, tools};

@@ -1,4 +1,6 @@
 //! VMs in a cluster of `cairn up`.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::containers::TEMPLATE;
 use crate::harness::guest::write_system;

@@ -1,4 +1,6 @@
 //! A cluster of three machines, from nothing, by the commands of the documents.
+//!
+//! Needs: root
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::{is_clean, soon};

@@ -6,6 +6,8 @@
 //! ```
 //!
 //! `CAIRN_SNAPSHOTS=n` makes another number of them. The figures are in `docs/benchmarks.md`.
+//!
+//! Needs: root
 
 use crate::harness::stalls::Stalls;
 use crate::harness::{Cluster, SOON, soon};

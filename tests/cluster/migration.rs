@@ -1,4 +1,6 @@
 //! A running VM on its way between machines, with a writer in the guest and somebody who pings it.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Neighbour};

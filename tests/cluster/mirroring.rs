@@ -1,4 +1,6 @@
 //! Two clusters. One of them is lost under load, and the copies in the other one take over.
+//!
+//! Needs: qemu-utils
 
 use crate::harness::guest::Guest;
 use crate::harness::served::Served;
@@ -49,6 +51,7 @@ fn content(cluster: &Cluster, conf: &str) -> Vec<u8> {
     cluster.run(&["image", "export", DISK, "-", "--conf", conf]).stdout
 }
 
+// Needs: e2fsprogs, guests
 #[test]
 fn a_copy_takes_over_when_its_cluster_is_lost_and_gives_back_what_has_changed() {
     let cluster = Cluster::new();

@@ -1,9 +1,9 @@
 //! Random operations on images, snapshots and clones through the public client, compared with a model, while OSDs
 //! are killed one after the other.
 //!
-//! `CAIRN_MODEL_STEPS=125000 CAIRN_MODEL_WORLDS=8` makes it a million operations, with up to 100 snapshots in each of the
+//! `CAIRN_STEPS=125000 CAIRN_RUNS=8` makes it a million operations, with up to 100 snapshots in each of the
 //! worlds. `CAIRN_MODEL_IO=n` puts n more reads, writes and discards between two other operations, as a guest would.
-//! `CAIRN_MODEL_MINUTES=n` ends it after that time, and `CAIRN_MODEL_SEED=n` is the first seed.
+//! `CAIRN_MODEL_MINUTES=n` ends it after that time, and `CAIRN_SEED=n` is the first seed.
 
 #[path = "../../crates/osd/tests/images/model.rs"]
 mod images;
@@ -11,6 +11,7 @@ mod images;
 use crate::harness::{Cluster, SOON};
 use cairn_client::{Client, ClientOptions, Pool};
 use cairn_conf::ClientConf;
+use cairn_core::kit::seeds;
 use cairn_mon_client::Monitors;
 use images::{Clients, Done, Scale, compare};
 use std::sync::Arc;
@@ -28,17 +29,13 @@ impl Clients for Real {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|number| number.parse().unwrap())
-}
-
 #[test]
 fn images_are_as_a_model_says_while_osds_are_killed() {
-    let worlds = number("CAIRN_MODEL_WORLDS").unwrap_or(4);
-    let steps = number("CAIRN_MODEL_STEPS").unwrap_or(150);
-    let first = number("CAIRN_MODEL_SEED").unwrap_or(0);
-    let steps_of_io = number("CAIRN_MODEL_IO").unwrap_or(0);
-    let longest = number("CAIRN_MODEL_MINUTES").map(|minutes| Duration::from_secs(60 * minutes));
+    let worlds = seeds::runs(4);
+    let steps = seeds::number("CAIRN_STEPS").unwrap_or(150);
+    let first = seeds::first(0);
+    let steps_of_io = seeds::number("CAIRN_MODEL_IO").unwrap_or(0);
+    let longest = seeds::number("CAIRN_MODEL_MINUTES").map(|minutes| Duration::from_secs(60 * minutes));
     let cluster = Cluster::up("4GiB");
     let conf = ClientConf::load(&cluster.path(".cairn/cairn.toml")).unwrap();
     let options = ClientOptions {

@@ -1,9 +1,12 @@
 //! Random operator actions by command and by API, some of them killed midway. Few names are used over and over.
 //! Whatever was not explicitly removed must read right, and every VM must start.
+//!
+//! Needs: root, e2fsprogs, curl, nftables, guests
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::{soon, tools};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -289,8 +292,7 @@ impl Model {
 
 #[test]
 fn what_was_not_removed_reads_right_and_every_vm_starts() {
-    let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (seed, steps) = (number("CAIRN_OPERATOR_SEED", 1), number("CAIRN_OPERATOR_STEPS", 150));
+    let (seed, steps) = (seeds::first(1), seeds::number("CAIRN_STEPS").unwrap_or(150));
     let (operator, mut rng, mut model) = (Operator::new(), Rng::new(seed), Model::default());
     for pool in &POOLS[..2] {
         operator.host().ok(&["pool", "create", pool, "--size", "1", "--pg-num", "2"]);

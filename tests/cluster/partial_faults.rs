@@ -1,4 +1,6 @@
 //! A part of the cluster half works. I/O goes on meanwhile, and health names the culprit.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::faults::Damage;
 use crate::harness::guest::write_system;

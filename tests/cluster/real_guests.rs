@@ -1,4 +1,6 @@
 //! Debian with systemd, cloud-init and the guest agent, as a VM and as a container. Its network has no route out.
+//!
+//! Needs: root, e2fsprogs, nftables, guests, cloud
 
 use crate::containers::{outages, read, type_on_screen};
 use crate::harness::hosts::{Host, Hosts};

@@ -1,4 +1,6 @@
 //! Recovery of an OSD that has missed many changes.
+//!
+//! Needs: qemu-utils
 
 use crate::harness::served::Served;
 use crate::harness::tools::succeed;

@@ -1,5 +1,7 @@
 //! Runs every command of `docs/reference/output.md` on a cluster, and checks that it prints the JSON keys that the
 //! document lists.
+//!
+//! Needs: fio
 
 use crate::harness::{Cluster, soon};
 use serde_json::Value;

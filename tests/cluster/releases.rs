@@ -19,16 +19,19 @@ const CONFS: [&str; 2] = ["--conf n1/cairn.toml", "--conf far/cairn.toml"];
 /// Where the first machine serves the HTTP API.
 pub const WEB: &str = "127.0.0.1:7180";
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_80fdb4b4_have_all_that_was_stored() {
     isolated("releases::clusters_of_80fdb4b4_have_all_that_was_stored", "80fdb4b4", 60, open);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_7ccfd938_have_all_that_was_stored() {
     isolated("releases::clusters_of_7ccfd938_have_all_that_was_stored", "7ccfd938", 60, open);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_a6562508_have_all_that_was_stored() {
     isolated("releases::clusters_of_a6562508_have_all_that_was_stored", "a6562508", 60, open);
@@ -43,16 +46,19 @@ fn open(mut clusters: Released) {
     everything_works(&clusters);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_80fdb4b4_reach_the_newest_level() {
     isolated("releases::clusters_of_80fdb4b4_reach_the_newest_level", "80fdb4b4", 60, upgrade);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_7ccfd938_reach_the_newest_level() {
     isolated("releases::clusters_of_7ccfd938_reach_the_newest_level", "7ccfd938", 60, upgrade);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_a6562508_reach_the_newest_level() {
     isolated("releases::clusters_of_a6562508_reach_the_newest_level", "a6562508", 60, upgrade);
@@ -79,6 +85,7 @@ fn upgrade(mut clusters: Released) {
     everything_works(&clusters);
 }
 
+// Needs: namespace, rbd
 #[test]
 fn ceph_clients_read_the_clusters_of_7ccfd938() {
     isolated("releases::ceph_clients_read_the_clusters_of_7ccfd938", "7ccfd938", YEAR_S, |mut clusters| {
@@ -89,6 +96,7 @@ fn ceph_clients_read_the_clusters_of_7ccfd938() {
     });
 }
 
+// Needs: namespace, rbd
 #[test]
 fn ceph_clients_read_the_clusters_of_a6562508() {
     isolated("releases::ceph_clients_read_the_clusters_of_a6562508", "a6562508", YEAR_S, |mut clusters| {
@@ -100,6 +108,7 @@ fn ceph_clients_read_the_clusters_of_a6562508() {
     });
 }
 
+// Needs: namespace
 #[test]
 fn the_sealed_cluster_of_a6562508_unlocks_and_reaches_the_newest_level() {
     isolated(
@@ -110,16 +119,19 @@ fn the_sealed_cluster_of_a6562508_unlocks_and_reaches_the_newest_level() {
     );
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_80fdb4b4_catch_up_after_two_years() {
     isolated("releases::clusters_of_80fdb4b4_catch_up_after_two_years", "80fdb4b4", 2 * YEAR_S, catch_up);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_7ccfd938_catch_up_after_two_years() {
     isolated("releases::clusters_of_7ccfd938_catch_up_after_two_years", "7ccfd938", 2 * YEAR_S, catch_up);
 }
 
+// Needs: namespace, curl
 #[test]
 fn clusters_of_a6562508_catch_up_after_two_years() {
     isolated("releases::clusters_of_a6562508_catch_up_after_two_years", "a6562508", 2 * YEAR_S, catch_up);
@@ -148,6 +160,7 @@ fn catch_up(mut clusters: Released) {
     users_sign_in(&clusters, 401);
 }
 
+// Needs: namespace
 #[test]
 fn a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years() {
     isolated(
@@ -158,6 +171,7 @@ fn a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years() {
     );
 }
 
+// Needs: namespace
 #[test]
 fn a_cluster_of_up_of_7ccfd938_opens_after_twenty_years() {
     isolated(
@@ -168,6 +182,7 @@ fn a_cluster_of_up_of_7ccfd938_opens_after_twenty_years() {
     );
 }
 
+// Needs: namespace
 #[test]
 fn a_cluster_of_up_of_a6562508_opens_after_twenty_years() {
     isolated(
@@ -187,6 +202,7 @@ fn renew(mut clusters: Released) {
     data_is_the_same(&clusters, |command| command.contains("--conf far"));
 }
 
+// Needs: namespace
 #[test]
 fn up_names_the_last_step_for_a_cluster_of_80fdb4b4() {
     isolated("releases::up_names_the_last_step_for_a_cluster_of_80fdb4b4", "80fdb4b4", 60, |clusters| {

@@ -1,4 +1,6 @@
 //! Snapshots at regular times.
+//!
+//! Needs: qemu-utils
 
 use crate::harness::served::Served;
 use crate::harness::tools::succeed;

@@ -1,7 +1,10 @@
 //! When a command has succeeded, the next one sees its result on any machine. Nothing here waits or tries again.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::vm_host::sh;
+use cairn_core::kit::seeds;
 
 fn from_nothing_to_a_running_vm(hosts: &Hosts) {
     let [first, second, third] = hosts.all() else { panic!() };
@@ -18,7 +21,7 @@ fn from_nothing_to_a_running_vm(hosts: &Hosts) {
 
 #[test]
 fn a_script_needs_no_sleep() {
-    for _ in 0..std::env::var("CAIRN_SCRIPT_RUNS").map_or(1, |runs| runs.parse().unwrap()) {
+    for _ in 0..seeds::runs(1) {
         from_nothing_to_a_running_vm(&Hosts::new(3));
     }
 }

@@ -1,4 +1,6 @@
 //! Damaged disks: clients read the right data at once, and scrubs repair the copies.
+//!
+//! Needs: qemu-utils
 
 use crate::harness::served::Served;
 use crate::harness::tools::succeed;

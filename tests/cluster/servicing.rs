@@ -1,4 +1,6 @@
 //! What operators do with machines and disks while guests use the cluster.
+//!
+//! Needs: root
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::load::{Blocks, Load};

@@ -1,4 +1,6 @@
 //! Guests, machines and whole clusters shut down. The guest's disk tells whether it had the time.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};

@@ -1,4 +1,6 @@
 //! Snapshots and clones of disks, used with the commands and with QEMU's tools.
+//!
+//! Needs: qemu-utils
 
 use crate::harness::served::Served;
 use crate::harness::tools::{run, succeed};
@@ -138,6 +140,7 @@ fn a_copy_follows_a_disk_by_what_has_changed() {
 }
 
 /// fio checks each block that it reads. Its writes go on while snapshots come and go.
+// Needs: fio
 #[test]
 fn a_busy_disk_gets_and_loses_snapshots() {
     let cluster = Cluster::up("2GiB");

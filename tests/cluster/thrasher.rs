@@ -1,7 +1,9 @@
 //! Random faults overlap with growth to 24 OSDs on six machines, splits and snapshots. Clients of NBD, librbd and
 //! vhost-user-blk on a seventh machine check every read. The cluster must end healthy without help.
 //!
-//! `CAIRN_THRASH_SEED=N` selects the faults and their order.
+//! `CAIRN_SEED=N` selects the faults and their order.
+//!
+//! Needs: root, e2fsprogs, nftables, guests, rbd
 
 use crate::harness::faults::Damage;
 use crate::harness::guest::Guest;
@@ -10,6 +12,7 @@ use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
 use crate::harness::{Cluster, SOON, is_clean, soon};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{scope, sleep};
@@ -115,8 +118,8 @@ fn operate(rng: &mut Rng, all: &[Host]) {
 #[test]
 #[ignore = "a part of ./test --long"]
 fn the_cluster_serves_through_overlapping_faults_and_ends_healthy() {
-    let seed = std::env::var("CAIRN_THRASH_SEED").map_or(1, |seed| seed.parse().unwrap());
-    eprintln!("CAIRN_THRASH_SEED={seed}");
+    let seed = seeds::first(1);
+    eprintln!("CAIRN_SEED={seed}");
     let hosts = Hosts::new(MACHINES + 1);
     let (all, client) = (hosts.all(), &hosts.all()[MACHINES]);
     all[0].init();

@@ -92,6 +92,7 @@ fn an_export_that_is_interrupted_leaves_no_file() {
     assert!(std::fs::read(cluster.path("out/copy")).unwrap() == noise(32 * MIB));
 }
 
+// Needs: qemu-utils, archives
 #[test]
 fn disks_come_from_files_pipes_and_other_formats() {
     let cluster = Cluster::small("1GiB");
@@ -167,6 +168,7 @@ fn disks_come_from_files_pipes_and_other_formats() {
     cluster.refused(&["image", "info", "vms/damaged"], "there is no image");
 }
 
+// Needs: nbd, qemu-utils
 #[test]
 fn every_size_that_can_be_made_is_used_to_its_last_byte() {
     let cluster = Cluster::small("1GiB");

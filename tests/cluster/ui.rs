@@ -91,6 +91,7 @@ impl Page {
     }
 }
 
+// Needs: archives
 #[test]
 fn an_upload_is_converted_like_an_import_and_a_download_resumes() {
     let cluster = Cluster::small("1GiB");
@@ -221,6 +222,7 @@ fn checks(mut node: Command, file: &str) -> Command {
     node
 }
 
+// Needs: root, e2fsprogs, nftables, guests, browser
 #[test]
 fn the_page_works_in_a_browser() {
     let hosts = Hosts::with_cluster(3, "1GiB");
@@ -233,6 +235,7 @@ fn the_page_works_in_a_browser() {
     assert!(result.unwrap().success());
 }
 
+// Needs: root, e2fsprogs, nftables, guests, browser
 #[test]
 fn the_page_works_with_failures_of_vms_and_backups() {
     let cluster = Cluster::new();
@@ -241,6 +244,7 @@ fn the_page_works_with_failures_of_vms_and_backups() {
     assert!(status.unwrap().success());
 }
 
+// Needs: root, e2fsprogs, nftables, guests, browser
 #[test]
 fn the_page_runs_changes_of_storage_and_users_as_it_shows_them() {
     let cluster = Cluster::new();
@@ -250,6 +254,7 @@ fn the_page_runs_changes_of_storage_and_users_as_it_shows_them() {
     assert!(checks(node, "changes.mjs").status().unwrap().success());
 }
 
+// Needs: root, e2fsprogs, nftables, guests, browser
 #[test]
 fn the_page_runs_tasks_of_disks_and_shows_how_they_end() {
     let hosts = Hosts::with_cluster(3, "1GiB");
@@ -258,12 +263,14 @@ fn the_page_runs_tasks_of_disks_and_shows_how_they_end() {
     assert!(browser.env("EMPTY_DISK", second.attach_disk("", 1 << 30)).status().unwrap().success());
 }
 
+// Needs: root, e2fsprogs, nftables, guests, browser
 #[test]
 #[ignore = "takes minutes: ./test --long browser"]
 fn the_page_works_with_3_and_with_300_vms() {
     assert!(checks(Command::new("node"), "gallery.mjs").status().unwrap().success());
 }
 
+// Needs: root, e2fsprogs, nftables, guests, browser, installer
 #[test]
 #[ignore = "takes minutes: ./test --long browser"]
 fn the_page_manages_a_cluster_from_empty_disks_to_a_failover() {

@@ -2,6 +2,8 @@
 //!
 //! `./test` takes a copy of this program with another build id for the old one. `./test --long upgrade` takes the real
 //! previous release.
+//!
+//! Needs: root, fio, e2fsprogs, nftables, guests
 
 mod features;
 

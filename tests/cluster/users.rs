@@ -1,4 +1,6 @@
 //! People who sign in to the page, and programs with tokens. curl is the browser.
+//!
+//! Needs: curl
 
 use crate::harness::{Cluster, SOON, soon, tools};
 use serde_json::{Value, json};

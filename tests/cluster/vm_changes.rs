@@ -1,4 +1,6 @@
 //! The hardware of a running guest changes. The guest says what it sees.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::{boot, console, signal, terminal, transport};

@@ -1,4 +1,6 @@
 //! The firewall of VMs, as guests and operators see it. `crates/vm/src/firewall/tests.rs` has the single frames.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};

@@ -1,4 +1,6 @@
 //! Everyday events on the machine of a guest: its firewall is reloaded, its network restarted, a package removed.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Neighbour};

@@ -1,5 +1,7 @@
 //! The process of a VM with a real guest: its console, and what it does when it loses its lease, hangs, or is
 //! killed. Where VMs go then is shown elsewhere.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Hosts, Neighbour};

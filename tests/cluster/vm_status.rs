@@ -1,4 +1,6 @@
 //! What cairn says about a guest that does not run.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::soon;

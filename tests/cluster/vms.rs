@@ -1,4 +1,6 @@
 //! A VM on three machines, of which one after the other fails. The guest is real, and counts on its disk.
+//!
+//! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Network};
@@ -158,9 +160,10 @@ impl Failover<'_> {
                 return String::new();
             }
             let is_change = command.starts_with("cairn vm create");
-            let command = match is_change {
-                true => format!("{command} {system}"),
-                false => command.replace(&self.hosts[0].name, &machines[0].name),
+            let command = if is_change {
+                format!("{command} {system}")
+            } else {
+                command.replace(&self.hosts[0].name, &machines[0].name)
             };
             let until = Instant::now() + SOON;
             loop {

@@ -1,52 +1,12 @@
 # shellcheck shell=bash
-# What tests need besides cargo, and how to get it. A test that lacks something fails, so `./test` has to skip it: add
-# each new one to `tests_of`.
+# What tests need besides cargo, and how to get it. A test that lacks something fails, so `./test` has to skip it. A test
+# names its needs in a comment `// Needs: root, fio` before it, or for its whole file in `//! Needs: root`.
 
 # Debian leaves these out of a user's PATH.
 export PATH=$PATH:/usr/sbin:/sbin
 # Guests are emulated also where /dev/kvm exists: nested in another VM, it often cannot run them.
 export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
-
-# shellcheck disable=SC2034 # for tests/run/provide
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud ansible managed server)
-
-CLUSTER='cairn::cluster '
-BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(ansible|ceph_guards|confinement|containers|real_guests|local_nodes|migration|operators|partial_faults|scripts|servers|shutdown|thrasher|upgrades|vm_changes|vm_firewall|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
-NETLINK='(netlink|nftables|firewall)::tests::the_kernel_|bridges::'
-
-# Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
-tests_of() {
-  case $1 in
-    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|ceph_outage|certificates|debian|devices|disks|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
-    namespace) echo "$CLUSTER(interfaces::|releases::.*cluster|shutdown::at_level)" ;;
-    ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
-    fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
-    nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|transfer::every|bad_input::a_full|documents::the_client)" ;;
-    qemu-utils)
-      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|confinement|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
-      ;;
-    archives) echo "cairn-files import::|${CLUSTER}(ui::an_upload|transfer::disks)" ;;
-    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest|mirroring::a_copy)" ;;
-    curl) echo "$CLUSTER(ceph_guards::|identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
-    script) echo 'disasters::monitors_that_come_back' ;;
-    time) echo 'whole_vms::(backups|imports)::a_huge' ;;
-    gdb) echo 'whole_vms::killed::' ;;
-    nftables) echo "$VMS|$NETLINK" ;;
-    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest|mirroring::a_copy)" ;;
-    rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|upgrades::features|releases::ceph_clients)" ;;
-    promtool) echo 'metrics::tests::promtool::' ;;
-    schemathesis) echo "${CLUSTER}description::" ;;
-    browser) echo "$BROWSER" ;;
-    installer) echo "${CLUSTER}(ui::the_page_manages|whole_vms::imports::each)" ;;
-    cloud) echo "${CLUSTER}real_guests::" ;;
-    package) echo "${CLUSTER}debian::" ;;
-    server) echo "${CLUSTER}servers::" ;;
-    ansible) echo "${CLUSTER}ansible::" ;;
-    managed) echo "${CLUSTER}ansible::the_role" ;;
-  esac
-}
 
 # Prints `program:package` for the programs of a need.
 programs_of() {
@@ -86,6 +46,8 @@ programs_of() {
   esac
 }
 
+is_known_need() { [ -n "$(programs_of "$1")" ] || [[ $1 =~ ^(promtool|schemathesis)$ ]]; }
+
 missing_packages() {
   local pair
   for pair in $(programs_of "$1"); do
@@ -94,7 +56,7 @@ missing_packages() {
   [ "$1" != guests ] || [ -e /usr/share/OVMF/OVMF_CODE_4M.fd ] || echo ovmf
   [ "$1" != installer ] || [ -e /usr/lib/ISOLINUX/isolinux.bin ] || echo isolinux
   [ "$1" != installer ] || [ -e /usr/lib/syslinux/modules/bios/ldlinux.c32 ] || echo syslinux-common
-  [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || echo qemu-block-extra
+  [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || [ -e "$own_qemu" ] || echo qemu-block-extra
 }
 
 kernel=${CAIRN_GUEST_KERNEL:-$cache/guest-kernel}
@@ -106,18 +68,19 @@ server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
 managed=${CAIRN_GUEST_MANAGED:-$cache/debian-12-python}
 # QEMU runs as a user of its own, who cannot enter a home directory.
+own_qemu=/var/cache/cairn-tests/qemu
+export PATH=$own_qemu/usr/bin:$PATH
 qemu_10=/var/cache/cairn-tests/debian-13-qemu
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
 ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}
 
-# Prints more arguments for apt-get, if a newer qemu-utils from elsewhere stands in the way of these packages.
-qemu_downgrade() {
-  local wanted installed
-  [[ " $1 " =~ \ qemu-(system-x86|block-extra)\  ]] || return 0
-  wanted=$(LC_ALL=C apt-cache policy qemu-system-x86 | awk '/Candidate: [0-9]/ { print $2 }')
-  installed=$(dpkg-query -Wf '${Version}' qemu-utils 2>/dev/null) || return 0
-  [ -z "$wanted" ] || dpkg --compare-versions "$installed" le "$wanted" || echo " --allow-downgrades qemu-utils=$wanted"
+qemu_candidate() { LC_ALL=C apt-cache policy qemu-system-x86 | awk '/Candidate: [0-9]/ { print $2 }'; }
+
+# QEMU's packages depend on each other by exact version, so a newer qemu-utils from elsewhere keeps the others out.
+has_newer_qemu_utils() {
+  local installed
+  installed=$(dpkg-query -Wf '${Version}' qemu-utils 2>/dev/null) && dpkg --compare-versions "$installed" gt "$(qemu_candidate)"
 }
 
 # Says what a need is, and how to get it.
@@ -127,7 +90,7 @@ advice() {
   if [ "$1" = root ] && ! has_namespaces; then
     echo "root, with the right to create network namespaces: run ./test as root"
   elif [ -n "$packages" ] && type -P apt-get >/dev/null; then
-    echo "$1: sudo apt-get install --no-install-recommends $packages$(qemu_downgrade "$packages")"
+    echo "$1: sudo apt-get install --no-install-recommends $packages"
   elif [ -n "$packages" ]; then
     echo "$1: install what Debian calls $packages"
   else
@@ -164,16 +127,35 @@ update_lists() {
 
 apt_install() {
   may_install && update_lists || return 1
-  local install=(env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends) downgrade
-  # QEMU's packages depend on each other by exact version. Unless all come together, apt removes one for another.
+  local others
+  if [[ " $* " =~ \ qemu-(system-x86|block-extra)\  ]] && has_newer_qemu_utils; then
+    mapfile -t others < <(printf '%s\n' "$@" | grep -v '^qemu-')
+    fetch "$own_qemu" make_own_qemu || return 1
+    set -- "${others[@]}"
+  fi
+  # Unless all of QEMU's packages come together, apt removes one for another.
   [[ " $* " != *" qemu-system-x86 "* ]] || set -- "$@" qemu-utils ipxe-qemu seabios
   [[ " $* " != *" qemu-block-extra "* ]] || set -- "$@" qemu-utils
+  (($#)) || return 0
   echo "installing $*" >&2
-  "${install[@]}" "$@" >/dev/null && return
-  # Only a machine for CI is downgraded. Elsewhere the advice has the command.
-  read -ra downgrade <<<"$(qemu_downgrade "$*")"
-  [ "${CI:-}" = true ] && ((${#downgrade[@]})) || return 1
-  "${install[@]}" --allow-downgrades "${@/%qemu-utils/${downgrade[1]}}" >/dev/null
+  apt_get install "$@"
+}
+
+apt_get() {
+  DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 -y -qq --no-install-recommends --no-remove "$@" >/dev/null
+}
+
+# Unpacks the distribution's QEMU, and installs only its libraries and firmware. It finds its modules beside itself.
+make_own_qemu() {
+  local version package depends
+  version=$(qemu_candidate)
+  apt-get download -qq -o APT::Sandbox::User=root qemu-{system-x86,system-common,block-extra,utils}="$version" qemu-system-data &&
+    apt_get install seabios ipxe-qemu || return 1
+  for package in ./*.deb; do
+    depends=$(dpkg-deb -f "$package" Depends | tr , '\n' | grep -v '^ *qemu-' | paste -sd,) || depends=
+    { [ -z "$depends" ] || apt_get satisfy "$depends"; } && dpkg-deb -x "$package" result || return 1
+  done
+  ln -s /usr/share/seabios/* /usr/lib/ipxe/qemu/* result/usr/share/qemu/ 2>/dev/null || true
 }
 
 # fetch TARGET FUNCTION: calls the function in an empty directory, and moves the `result` that it makes to the target.

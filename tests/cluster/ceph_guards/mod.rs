@@ -1,4 +1,6 @@
 //! Each command and route that changes an image meets each kind of user of that image. `rows.txt` is the table.
+//!
+//! Needs: root, e2fsprogs, curl, nftables, guests, rbd
 
 use crate::harness::ceph::CephClient;
 use crate::harness::nbd::{Command, Nbd};

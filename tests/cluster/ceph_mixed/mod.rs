@@ -1,6 +1,9 @@
 //! librbd and the native client on the same images. The scripts beside this file use Debian's `python3-rbd`.
+//!
+//! Needs: rbd
 
 use crate::harness::ceph::{self, CephClient};
+use cairn_core::kit::seeds;
 
 fn run(script: &str, arguments: &[&str]) {
     let cluster = ceph::cluster();
@@ -15,10 +18,8 @@ fn both_clients_agree_on_one_image() {
     run("cases.py", &[]);
 }
 
-/// `CAIRN_MIXED_SEED` is the first seed, `CAIRN_MIXED_SEEDS` their number.
 #[test]
 #[ignore = "takes minutes: ./test --long ceph-mixed"]
 fn random_work_of_both_clients_is_as_a_model_says() {
-    let number = |name| std::env::var(name).unwrap_or_else(|_| "1".to_owned());
-    run("model.py", &[&number("CAIRN_MIXED_SEED"), &number("CAIRN_MIXED_SEEDS"), "100"]);
+    run("model.py", &[&seeds::first(1).to_string(), &seeds::runs(1).to_string(), "100"]);
 }

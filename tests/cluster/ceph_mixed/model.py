@@ -198,7 +198,7 @@ class Model:
                 for snap in disk.snaps:
                     self.check(disk, snap)
         except Exception:
-            print(*self.log, f"replay with CAIRN_MIXED_SEED={self.seed}", sep="\n")
+            print(*self.log, f"replay with CAIRN_SEED={self.seed}", sep="\n")
             raise
         finally:
             for disk in self.disks:

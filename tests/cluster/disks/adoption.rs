@@ -1,4 +1,6 @@
 //! A machine loses its system disk, or a disk moves.
+//!
+//! Needs: root, qemu-utils
 
 use super::{content, words};
 use crate::harness::guest::Guest;
@@ -70,6 +72,7 @@ fn a_reinstalled_machine_gets_only_what_it_has_missed() {
     assert_eq!(first.json(&["osd", "adopt", "--node", &third.name, "--device", &disks[2]])["osd"], 2);
 }
 
+// Needs: e2fsprogs, guests
 #[test]
 fn protected_disks_are_adopted_under_a_writing_guest() {
     const WRITE_BYTES: f64 = 65_536.0;

@@ -1,4 +1,6 @@
 //! The protection that a cluster has without any command: what a pulled disk reveals, and what still opens it.
+//!
+//! Needs: root, qemu-utils
 
 use super::adoption::{cluster, has, import, new_disk, reinstall};
 use super::encryption::states;

@@ -1,4 +1,6 @@
 //! Disks and machines are stolen, and keys are needed.
+//!
+//! Needs: root, qemu-utils
 
 use super::adoption::{cluster, cluster_with, has, import, new_disk, reinstall};
 use super::{content, words};
@@ -39,6 +41,7 @@ fn log_has(host: &Host, daemon: &str, text: &str) -> bool {
     std::fs::read_to_string(host.path(&format!("cluster/log/{daemon}.log"))).unwrap().contains(text)
 }
 
+// Needs: e2fsprogs, guests
 #[test]
 fn what_a_guest_writes_is_only_on_the_disk_that_is_not_encrypted() {
     let cluster = Cluster::new();

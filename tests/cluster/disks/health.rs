@@ -1,4 +1,6 @@
 //! What disks say about themselves.
+//!
+//! Needs: root, qemu-utils
 
 use super::words;
 use crate::harness::hosts::Hosts;

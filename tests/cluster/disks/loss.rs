@@ -1,4 +1,6 @@
 //! Placement groups lose their last replica.
+//!
+//! Needs: root, qemu-utils
 
 use super::{content, words};
 use crate::harness::served::Served;

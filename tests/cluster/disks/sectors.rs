@@ -1,7 +1,10 @@
 //! Single sectors of a store rot.
+//!
+//! Needs: root, qemu-utils
 
 use super::{content, words};
 use crate::harness::{Cluster, SOON, soon};
+use cairn_core::kit::seeds;
 use cairn_store::device::sim::SplitMix64;
 use cairn_store::format::superblock::Superblock;
 use std::fs::File;
@@ -30,10 +33,7 @@ fn damage(cluster: &Cluster, osd: u64, offset: u64) {
 
 #[test]
 fn a_damaged_sector_of_any_region_is_repaired() {
-    let setting =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let (mut rng, cases) =
-        (SplitMix64::new(setting("CAIRN_SECTOR_SEED", 1)), setting("CAIRN_SECTOR_CASES", 4));
+    let (mut rng, cases) = (SplitMix64::new(seeds::first(1)), seeds::runs(4));
     let cluster = Cluster::new();
     cluster.ok(&words("up --detach --mons 1 --osd-size 256MiB"));
     std::fs::write(cluster.path("raw"), content(16)).unwrap();

@@ -1,4 +1,6 @@
 //! The data directory is a file system of its own, which fills.
+//!
+//! Needs: root, qemu-utils
 
 use super::{content, words};
 use crate::harness::hosts::{Host, Hosts};

@@ -1,4 +1,6 @@
 //! The only current replica of some objects dies.
+//!
+//! Needs: root, qemu-utils
 
 use super::loss::wait_for_check;
 use super::{content, words};

@@ -10,9 +10,10 @@ const ROOM: u64 = 10 << 30;
 /// Creates a directory that is removed when dropped. `TMPDIR` chooses another place.
 pub fn create() -> TempDir {
     let memory = Path::new("/dev/shm");
-    let dir = match std::env::var_os("TMPDIR").is_none() && has_room(memory) {
-        true => tempfile::tempdir_in(memory),
-        false => tempfile::tempdir(),
+    let dir = if std::env::var_os("TMPDIR").is_none() && has_room(memory) {
+        tempfile::tempdir_in(memory)
+    } else {
+        tempfile::tempdir()
     };
     let dir = dir.unwrap();
     super::logs::print_when_hanging(dir.path());

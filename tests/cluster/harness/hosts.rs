@@ -401,12 +401,13 @@ impl Host {
     pub fn mute(&self, network: Network, to: &Host, is_mute: bool) {
         let addr = if network == Network::Public { &to.address } else { &to.cluster_address };
         let (namespace, device) = (&self.namespace, format!("eth{}", network as usize));
-        match is_mute {
+        if is_mute {
             // No machine has this hardware address.
-            true => ip(&format!(
+            ip(&format!(
                 "-n {namespace} neigh replace {addr} lladdr 02:00:00:00:00:01 nud permanent dev {device}"
-            )),
-            false => ip(&format!("-n {namespace} neigh del {addr} dev {device}")),
+            ));
+        } else {
+            ip(&format!("-n {namespace} neigh del {addr} dev {device}"));
         }
     }
 

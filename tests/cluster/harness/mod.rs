@@ -145,9 +145,10 @@ impl Cluster {
         let output = self.run(arguments);
         let said = String::from_utf8_lossy(&output.stderr);
         let is_one = said.starts_with("cairn: ") && said.lines().count() == 1;
-        match is_one && said.contains(says) && output.status.code() == Some(1) {
-            true => Ok(()),
-            false => Err(format!("{}: {said}", output.status)),
+        if is_one && said.contains(says) && output.status.code() == Some(1) {
+            Ok(())
+        } else {
+            Err(format!("{}: {said}", output.status))
         }
     }
 

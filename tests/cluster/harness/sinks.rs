@@ -103,12 +103,11 @@ impl Sink {
             let len = head.split("content-length: ").nth(1).and_then(|rest| rest.split("\r\n").next());
             let mut body = vec![0; len.unwrap().parse().unwrap()];
             client.read_exact(&mut body)?;
-            let status = match is_broken.load(Ordering::Relaxed) {
-                true => "503 Service Unavailable",
-                false => {
-                    inbox.send(request + &String::from_utf8(body).unwrap()).unwrap();
-                    "204 No Content"
-                }
+            let status = if is_broken.load(Ordering::Relaxed) {
+                "503 Service Unavailable"
+            } else {
+                inbox.send(request + &String::from_utf8(body).unwrap()).unwrap();
+                "204 No Content"
             };
             let answer = format!("HTTP/1.1 {status}\r\nConnection: close\r\n\r\n");
             client.get_mut().write_all(answer.as_bytes())

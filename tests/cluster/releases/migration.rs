@@ -125,6 +125,7 @@ fn a_reload_beside_a_daemon_of_a_retired_level_keeps_the_old_agent() {
     );
 }
 
+// Needs: namespace
 #[test]
 fn the_package_does_not_replace_the_program_of_a_running_old_cluster() {
     let root = tempfile::tempdir().unwrap();

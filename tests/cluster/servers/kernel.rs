@@ -1,4 +1,6 @@
 //! What needs Debian's own kernel: NFS and AppArmor.
+//!
+//! Needs: root, e2fsprogs, nftables, guests, server
 
 use super::emulated::{IFUPDOWN, Server};
 use crate::harness::hosts::Hosts;

@@ -1,4 +1,6 @@
 //! Bonds, VLANs and bridges under each network tool.
+//!
+//! Needs: root, e2fsprogs, nftables, guests, server
 
 use super::emulated::{FILES, IFUPDOWN, LEASE_S, NETWORKD, Server, at_switch};
 use crate::harness::hosts::Hosts;

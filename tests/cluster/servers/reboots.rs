@@ -1,4 +1,6 @@
 //! Three containers, each of which systemd really shuts down.
+//!
+//! Needs: root, e2fsprogs, nftables, guests, server
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::{is_clean, soon};

@@ -1,4 +1,6 @@
 //! A cluster in use is upgraded, and then takes up what the new release offers.
+//!
+//! Needs: root, fio, e2fsprogs, nftables, guests, rbd
 
 use super::{Programs, goes_on, install};
 use crate::harness::hosts::Host;

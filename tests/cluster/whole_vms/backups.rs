@@ -1,4 +1,6 @@
 //! Backups of a stopped VM, and targets that fail.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::soon;
@@ -116,6 +118,7 @@ fn scheduled_backups_are_pruned_and_health_tells_of_a_missing_target() {
     assert_eq!(content(host, "copy", ""), content(host, "web", ""));
 }
 
+// Needs: time
 #[test]
 #[ignore = "takes minutes"]
 fn a_huge_disk_needs_little_memory_and_killed_commands_leave_nothing() {

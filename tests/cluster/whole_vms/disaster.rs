@@ -1,4 +1,6 @@
 //! A running guest with UEFI, two disks and a TPM outlives its cluster.
+//!
+//! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use super::backups::{back_up_changes, flip};
 use super::*;

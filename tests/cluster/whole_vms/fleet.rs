@@ -1,4 +1,6 @@
 //! Many VMs and all machines at once.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::hosts::Hosts;

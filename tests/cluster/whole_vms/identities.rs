@@ -1,4 +1,6 @@
 //! No two VMs get one address unasked, a restore loses nothing unsaid, and user data run once.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::soon;

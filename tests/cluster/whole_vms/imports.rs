@@ -1,4 +1,6 @@
 //! `cairn vm import`, with the samples of `cairn-files`.
+//!
+//! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::vm::terminal;
@@ -134,6 +136,7 @@ fn a_vm_from_the_disk_of_an_appliance_is_told_what_it_lacks() {
     }
 }
 
+// Needs: installer
 #[test]
 #[ignore = "boots five guests"]
 fn each_kind_of_definition_boots_with_its_uuid() {
@@ -180,6 +183,7 @@ fn each_kind_of_definition_boots_with_its_uuid() {
     }
 }
 
+// Needs: time
 #[test]
 #[ignore = "takes a minute"]
 fn a_huge_archive_needs_little_memory_and_no_copy() {

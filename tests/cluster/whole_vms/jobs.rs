@@ -1,4 +1,6 @@
 //! Several jobs and schedules back one VM up to one target.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::soon;

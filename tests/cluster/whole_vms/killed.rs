@@ -1,4 +1,6 @@
 //! Commands that make a VM are killed between their steps, which last too briefly to be polled for. So gdb stops them.
+//!
+//! Needs: root, e2fsprogs, gdb, nftables, guests
 
 use super::*;
 use crate::harness::soon;

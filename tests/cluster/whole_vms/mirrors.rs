@@ -1,4 +1,6 @@
 //! A VM changes between two clusters, by plan and after a loss.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::hosts::Hosts;

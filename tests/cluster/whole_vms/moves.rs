@@ -1,4 +1,6 @@
 //! A VM leaves its pool with all of its images.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::vm_host::one_machine;

@@ -1,5 +1,7 @@
 //! Starts, shutdowns and bulk actions report what has happened. These guests have nothing to boot, so they ignore their
 //! power button.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::vm_host::one_machine;

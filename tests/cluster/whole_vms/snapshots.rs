@@ -1,4 +1,6 @@
 //! Snapshots, rollbacks, clones and templates.
+//!
+//! Needs: root, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::soon;

@@ -1,4 +1,6 @@
 //! Backups that are listed can be restored: damage, verification, jobs, encryption, single disks.
+//!
+//! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use super::*;
 use crate::harness::soon;

@@ -1,6 +1,5 @@
 """Runs .ci/run and ./test with real git, cargo and nextest on a tiny workspace."""
 
-import functools
 import os
 import re
 import shutil
@@ -11,7 +10,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[2]
 BODY = """{
     let name = std::thread::current().name().unwrap().to_owned();
     std::fs::write(std::env::var("RAN").unwrap() + "/" + &name, cairn::VERSION).unwrap();
@@ -19,17 +18,30 @@ BODY = """{
     while std::env::var("HANGS").as_ref() == Ok(&name) { std::thread::park() }
 }
 """
+IGNORE = "#[ignore]\n"
+
+
+def test(name, attributes=""):
+    return f"#[test]\n{attributes}fn {name}() {BODY}"
+
+
 FILES = {
     ".gitignore": "/target\n",
-    ".config/nextest.toml": "[profile.ignored]\n",
+    ".config/nextest.toml": """
+[profile.default.junit]
+path = "junit.xml"
+[profile.first]
+default-filter = "test(small) + test(first)"
+[profile.queue]
+default-filter = "test(large) + binary(cluster) - test(benchmark)"
+[profile.ci]
+""",
+    ".gitattributes": "*.rs diff=rust\n",
     "Cargo.toml": '[package]\nname = "cairn"\nedition = "2024"\n[workspace]\n[profile.test]\ndebug = false\n',
     "Cargo.lock": 'version = 4\n\n[[package]]\nname = "cairn"\nversion = "0.0.0"\n',
     "src/lib.rs": 'pub const VERSION: &str = "one";\n',
-    "tests/other.rs": f"#[test] fn small() {BODY} #[test] fn large() {BODY} #[test] #[ignore] fn helper() {BODY}",
-    "tests/cluster.rs": f"#[test] fn first() {BODY} #[test] fn queued() {BODY} #[test] #[ignore] fn ignored() {BODY}"
-    f"#[test] #[ignore] fn benchmark() {BODY}",
-    "tests/run/tiers.txt": "first cluster first\nfirst lint format\nlong benchmark\n",
-    "tests/run/costs.tsv": "cairn::other large\t30\t30\ncairn::cluster queued\t0\t0\n",
+    "tests/other.rs": test("small") + test("large") + test("helper", IGNORE),
+    "tests/cluster.rs": test("first") + test("queued") + test("ignored", IGNORE) + test("benchmark", IGNORE),
     "tests/run/lint": '#!/bin/sh\n[ "$1" != "$FAILS" ]\n',
 }
 
@@ -40,7 +52,7 @@ class Workspace(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.top)
         self.checkout, self.tree = self.top / "checkout", self.top / "cairn/tree"
         # The run that has started these tests must neither steer the scripts nor get their results.
-        inherited = re.compile("(CAIRN|GIT|NEXTEST)_.*|SEED|MINUTES|PART_SECONDS|ONLY|OSDS|OSD_MIB|SNAPSHOTS")
+        inherited = re.compile("(CAIRN|GIT|NEXTEST)_.*|MINUTES|PART_SECONDS|ONLY|OSDS|OSD_MIB|SNAPSHOTS")
         kept = {name: value for name, value in os.environ.items() if not inherited.fullmatch(name)}
         environment = mock.patch.dict(os.environ, kept, clear=True, XDG_CACHE_HOME=str(self.top), RAN=str(self.top))
         environment.start()
@@ -79,97 +91,55 @@ class Workspace(unittest.TestCase):
 class Tiers(Workspace):
     def test_each_mode_runs_its_tests(self):
         self.assertEqual(self.ci("--build"), {})
-        self.assertEqual(set(self.ci("--budget", "0")), {"small", "first"})
-        self.assertIn("cairn::other large", self.output.partition("Left for later")[2])
+        self.assertEqual(set(self.ci("--ci", "0")), {"small", "first"})
         self.assertEqual(set(self.ci("--all")), {"small", "first", "large", "queued"})
-        self.assertEqual(set(self.ci()), {"small", "first", "large", "queued", "ignored"})
         self.assertEqual(set(self.ci("-p", "cairn", "-E", "test(small)", "-Etest(first)")), {"small", "first"})
         self.assertNotIn("Compiling", self.output)
-        self.ci("--budget", "1", "no such test", status=1)
+        self.ci("--ci", "9", status=2)
 
-    def test_a_failure_in_each_tier_fails_the_run(self):
-        for name in ("large", "format", "rustdoc", "small", "first", "ignored", "queued"):
-            self.ci(status=1, FAILS=name)
-            self.assertRegex(self.output, f"Failed: 1\n.* {name}\n")
-        self.ci("--budget", "0", status=1, FAILS="queued")
-        self.assertIn("queued", self.ci("--budget", "0"))
-        self.assertNotIn("queued", self.ci("--budget", "0"))
+    def test_eight_runs_have_each_test_of_the_queue_once(self):
+        ran = sorted(name for _ in range(8) for name in self.ci() if name not in ("small", "first"))
+        self.assertEqual(ran, ["ignored", "large", "queued"])
 
-    def test_a_pass_on_another_commit_does_not_clear_a_failure(self):
-        self.write("later", "")
+    def test_a_failure_fails_the_run(self):
+        for name in ("format", "rustdoc", "small", "first"):
+            self.ci("--ci", "1", status=1, FAILS=name)
+            self.assertRegex(self.output, f"(?s)Failed: .* {name}\n")
+
+    def test_a_changed_test_runs_at_once_and_a_failed_one_until_it_passes(self):
+        source = FILES["tests/cluster.rs"] + test("new")
+        self.write("tests/cluster.rs", source)
+        self.assertEqual(set(self.ci("--ci", "0")), {"small", "first", "new"})
         self.commit()
-        self.ci(status=1, FAILS="queued")
-        self.git("checkout", "HEAD~")
-        self.assertIn("queued", self.ci("--budget", "0"))
-        self.git("checkout", "-")
-        (self.top / "cairn/history.tsv").unlink()
-        self.ci("--budget", "0", status=1, FAILS="queued")
-
-    def test_a_failure_outlives_a_pass_without_the_change_that_has_caused_it(self):
-        def fail_then_pass_after(*command):
-            self.ci("--budget", "9", "queued", status=1, FAILS="queued")
-            self.git(*command)
-            self.assertIn("queued", self.ci("--budget", "0", "queued"))
-
-        self.git("branch", "base")
-        self.write("src/lib.rs", 'pub const VERSION: &str = "two";\n')
-        fail_then_pass_after("stash")
-        self.git("stash", "pop")
-        self.ci("--budget", "0", "queued|first", status=1, FAILS="queued")
-        self.git("commit", "--all", "--no-gpg-sign", "--date=2001-01-01T00:00", "-m", "fault")
-        fail_then_pass_after("checkout", "base")
-        self.write("later", "")
-        self.commit()
-        self.git("checkout", "-")
-        self.git("rebase", "--no-gpg-sign", "base")
-        self.ci("--budget", "0", "queued|first", status=1, FAILS="queued")
-        self.assertIn("queued", self.ci("--budget", "0", "queued"))
-        self.assertNotIn("queued", self.ci("--budget", "0", "queued|first"))
-
-    def test_the_cost_of_a_new_test_outlives_runs_that_do_not_know_it(self):
-        here = functools.partial(subprocess.run, check=True, capture_output=True)
-        here([self.checkout / "test", "--budget", "0", "first"])
-        self.write("tests/cluster.rs", f"#[test] fn first() {BODY} #[test] fn new() {BODY}")
-        self.ci("--budget", "9", "cluster new")
-        here([self.checkout / "test", "--save-costs"])
-        self.assertIn("cluster new", (self.checkout / "tests/run/costs.tsv").read_text())
+        self.write("tests/cluster.rs", source.replace("fn queued() {\n", "fn queued() {\n    println!();\n"))
+        self.assertLessEqual({"new", "queued"}, set(self.ci("--ci", "0", status=1, FAILS="queued")))
         self.git("stash")
-        self.ci("--budget", "0", "first")
-        self.assertIn("cluster new", (self.top / "cairn/history.tsv").read_text())
+        self.assertIn("queued", self.ci("--ci", "0"))
+        self.assertNotIn("queued", self.ci("--ci", "0"))
 
-    def test_mistyped_names_are_errors(self):
-        self.write("tests/run/tiers.txt", "frist cluster first\n")
-        self.ci(status=1)
-        self.assertIn("tiers.txt:1: expected", self.output)
+    def test_a_test_that_lacks_its_need_is_skipped_except_in_ci(self):
+        with (self.checkout / "tests/run/needs.sh").open("a") as needs:
+            needs.write('provide() { [ "$1" != fio ]; }\n')
+        self.write("tests/other.rs", test("small") + "// Needs: curl, fio\n" + test("large") + test("last"))
+        self.assertEqual(set(self.ci("--test", "other", CI="")), {"small", "last"})
+        self.ci("--test", "other", status=1, CI="true")
+        self.write("tests/other.rs", "//! Needs: fio\n" + test("small") + test("large"))
+        self.assertEqual(set(self.ci("--all", CI="")), {"first", "queued"})
+        self.write("tests/other.rs", "// Needs: foi\n" + test("small"))
+        self.ci("--all", status=1)
+        self.assertIn("'foi'", self.output)
+
+    def test_a_mistyped_name_is_an_error(self):
         self.write("Cargo.toml", FILES["Cargo.toml"] + '[[test]]\nname = "house"\npath = "tests/other.rs"\n')
         self.write("tests/pure_cores.rs", "")
         self.assertEqual(set(self.ci("--quick", "small")), {"small"})
         self.ci("--quick", "smal1", status=1)
         self.assertIn("no quick test matches", self.output)
 
-    def test_a_renamed_test_leaves_neither_its_tier_nor_its_cost(self):
-        self.write("tests/cluster.rs", f"#[test] fn renamed() {BODY}")
-        self.ci(status=1)
-        self.assertIn("no test matches 'cluster first'", self.output)
-        self.ci("--save-costs")
-        self.assertRegex(costs := (self.checkout / "tests/run/costs.tsv").read_text(), "renamed")
-        self.assertNotIn("queued", costs)
-        self.write("tests/run/costs.tsv", "=======\n")
-        self.ci(status=1)
-        self.assertIn("costs.tsv:1: expected", self.output)
-
-    def test_a_late_test_is_stopped_and_then_required(self):
-        self.ci("--build")
-        # On a busy machine, listing the tests can use up a short budget.
-        budgets = ("0.05", "0.3", "2")
-        self.assertTrue(any("queued" in self.ci("--budget", of, "queued|first", HANGS="queued") for of in budgets))
-        self.assertRegex(self.output, "Stopped at the end.*\n.* queued\n")
-        self.assertIn("queued", self.ci("--budget", "0"))
-
 
 class BuildTree(Workspace):
     def version(self, **variables):
-        return self.ci("--budget", "0", "small", **variables)["small"]
+        return self.ci("--ci", "0", **variables)["small"]
 
     def programs(self):
         return {file: file.stat().st_mtime_ns for file in self.tree.glob("target/debug/deps/other-*")}
@@ -192,7 +162,7 @@ class BuildTree(Workspace):
     def test_a_damaged_cache_is_replaced(self):
         self.ci("--build")
         for was_killed, content in ((False, b"\0\xff"), (True, b"\0\xff"), (True, b"\x7fELF"), (True, b"")):
-            for file in (*self.programs(), self.top / "cairn/history.tsv"):
+            for file in self.programs():
                 if file.suffix != ".d":
                     file.write_bytes(content)
             if was_killed:
@@ -240,9 +210,10 @@ class LongChecks(Workspace):
         super().setUp()
         self.write("tests/run/long-passes.tsv", "")
         self.write("tests/run/long-parts.sh", """
-            part a 1 one; part b 3 three; part c 1 one
+            part a one; step a- 1 one; part b three; step b- 1 one; step bb 2 two; part c one; step c- 1 one
             prepare() { :; }
             run_round() {
+                if [ "$1" = bb ]; then set -- b $(($2 + 1)) "${@:3}"; else set -- "${1%-}" "${@:2}"; fi
                 echo "$4" >"$RAN/$1$2"
                 [ "$1$2" != "${FAILS:-}" ]
                 [ "$1$2" != "${HANGS:-}" ] || sleep 600
@@ -271,12 +242,13 @@ class LongChecks(Workspace):
         self.long()
         failed = self.ci("--long", "c", status=1, FAILS="c1")
         self.long("list", CAIRN_CHECKOUT=str(ROOT))
-        self.assertIn(f"FAILED with SEED={failed['c1'].strip()}", self.output)
+        self.assertIn(f"FAILED with CAIRN_SEED={failed['c1'].strip()}", self.output)
         self.assertEqual(self.ci("--long", "due"), failed)
         self.assertNotEqual(self.ci("--long", "c"), failed)
 
     def test_no_pass_is_recorded_that_was_not_earned(self):
-        self.long("a", CAIRN_HOSTILE_SEED="7")
+        self.long("a", CAIRN_RUNS="7")
+        self.assertEqual(self.long("bb"), "b2 b3")
         self.assertEqual(self.passes(), {})
         self.write("tests/run/long-passes.tsv", "b\t-\t-\tdeadbeef\t2\n")
         self.assertEqual(self.long("b"), "b1 b2 b3")
@@ -321,10 +293,14 @@ class LongChecks(Workspace):
 
     def test_a_round_is_repeated_by_its_seed_and_changed_files_record_nothing(self):
         self.write("src/lib.rs", "")
-        seeds = self.ci("--long", "b", SEED="5")
+        seeds = self.ci("--long", "b", CAIRN_SEED="5")
         self.assertEqual(len(set(seeds.values())), 3)
-        self.assertEqual(self.ci("--long", "b:2", SEED="5"), {"b2": seeds["b2"]})
+        self.assertEqual(self.ci("--long", "b:2", CAIRN_SEED="5"), {"b2": seeds["b2"]})
         self.long("a", status=1, FAILS="a1")
         self.assertRegex(self.output, "(?s)src/lib.rs.*FAILED[^\n]*not recorded")
         self.assertEqual(self.passes(), {})
         self.long("b:4", status=2)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,1 +1,0 @@
-"""Runs lints and tests beside the compiler, within a time budget. docs/internals/testing.md has the design."""
