@@ -46,6 +46,7 @@ fn small() -> tempfile::TempDir {
     dir
 }
 
+// Needs: ceph
 #[test]
 fn compile_and_decompile_give_crushtools_bytes() {
     let dir = tempfile::tempdir().unwrap();
@@ -75,6 +76,7 @@ fn a_bad_map_is_refused_with_its_place_and_nothing_is_written() {
     assert_eq!(cairn(dir.path(), &["decompile", "absent"]).status.code(), Some(1));
 }
 
+// Needs: ceph
 #[test]
 fn test_prints_what_crushtool_prints() {
     let dir = small();
@@ -94,6 +96,7 @@ fn test_prints_what_crushtool_prints() {
     }
 }
 
+// Needs: ceph
 #[test]
 fn map_object_agrees_with_osdmaptool() {
     let dir = small();

@@ -243,6 +243,7 @@ fn a_bench_tells_the_memory_of_many_objects() {
     assert_eq!((&info["objects"], &info["space"]["used_bytes"]), (&300.into(), &(300 * 4096).into()));
 }
 
+// Needs: fio
 #[test]
 fn a_bench_runs_fio_in_turn() {
     assert!(

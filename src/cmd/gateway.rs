@@ -84,12 +84,13 @@ pub async fn run(
     };
     // Acquire the lock now, not at the guest's first write, so that the user learns at once if another client
     // holds it.
-    let locked = match is_read_only {
-        true => Ok(true),
-        false => tokio::select! {
+    let locked = if is_read_only {
+        Ok(true)
+    } else {
+        tokio::select! {
             locked = lock(&image, name) => args.guard(&pool).explain(locked).await.map(|()| true),
             () = &mut stop => Ok(false),
-        },
+        }
     };
     let is_locked = matches!(locked, Ok(true));
     let served = match locked {

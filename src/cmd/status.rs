@@ -38,9 +38,10 @@ fn text(status: &Status) -> String {
         mon.quorum.join(",")
     );
     let active = mgr.active.as_ref().map_or("none active".to_owned(), |name| format!("{name}(active)"));
-    let standbys = match mgr.standbys.is_empty() {
-        true => String::new(),
-        false => format!(", standbys: {}", mgr.standbys.join(", ")),
+    let standbys = if mgr.standbys.is_empty() {
+        String::new()
+    } else {
+        format!(", standbys: {}", mgr.standbys.join(", "))
     };
     let _ = writeln!(out, "    mgr: {active}{standbys}");
     let _ = writeln!(

@@ -37,9 +37,10 @@ pub struct Serve {
 }
 
 fn parse_serial(text: &str) -> Result<String, String> {
-    match (1..=SERIAL_LEN_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("must be 1 to {SERIAL_LEN_MAX} ASCII characters without spaces")),
+    if (1..=SERIAL_LEN_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("must be 1 to {SERIAL_LEN_MAX} ASCII characters without spaces"))
     }
 }
 

@@ -64,7 +64,6 @@ macro_rules! outputs {
     ($($(#[$doc:meta])* $Name:ident { $($(#[$attribute:meta])* $field:ident: $Type:ty),* $(,)? })*) => {$(
         $(#[$doc])*
         #[derive(Debug, Default, serde::Serialize, utoipa::ToSchema)]
-        #[allow(missing_docs, reason = "the fields are those of docs/reference/output.md")]
         pub struct $Name {
             $($(#[$attribute])* pub $field: $Type,)*
         }

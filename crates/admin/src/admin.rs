@@ -184,12 +184,13 @@ impl Admin {
         // A name with a slash would be a path below another name.
         let path = text.parse::<Path>().ok().filter(|_| !name.is_some_and(|name| name.contains('/')));
         let path = path.ok_or_else(|| Refused::Missing("there is nothing with such a name".to_owned()))?;
-        match caller.grants.iter().any(|grant| grant.includes(Right::Change, &path)) {
-            true => Ok(()),
-            false => Err(Refused::Forbidden(format!(
+        if caller.grants.iter().any(|grant| grant.includes(Right::Change, &path)) {
+            Ok(())
+        } else {
+            Err(Refused::Forbidden(format!(
                 "{} may not change {path}: ask an admin for a role there",
                 caller.name
-            ))),
+            )))
         }
     }
 

@@ -204,9 +204,10 @@ pub(crate) fn schema(parser: &Command) -> RefOr<Schema> {
         } else {
             value.schema_type(Type::String).enum_values(Some(choices))
         };
-        object = match is_list(arg) {
-            true => object.property(&name, ArrayBuilder::new().items(value)),
-            false => object.property(&name, value),
+        object = if is_list(arg) {
+            object.property(&name, ArrayBuilder::new().items(value))
+        } else {
+            object.property(&name, value)
         };
         if arg.is_required_set() {
             object = object.required(name);

@@ -23,7 +23,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// What is asked of a machine.
 #[derive(Debug, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum HostRequest {
     /// The answer is a [`Log`].
     Log { node: HostName, source: Option<String>, lines: u32 },

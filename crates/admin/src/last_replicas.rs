@@ -52,13 +52,14 @@ async fn check_in(admin: &Admin, map: OsdMap, osds: &[OsdId], is_forced: bool) -
     } else {
         "the last replica"
     };
-    match is_forced {
-        true => Ok(format!(" That was {last} of {what}. `cairn health` tells how to go on.")),
-        false => Err(invalid(format!(
+    if is_forced {
+        Ok(format!(" That was {last} of {what}. `cairn health` tells how to go on."))
+    } else {
+        Err(invalid(format!(
             "this gives up {last} of {what}: start {}, or use `cairn osd adopt` on another machine if the disk \
-             works; add --force only if it is lost for good",
+         works; add --force only if it is lost for good",
             names(osds.iter())
-        ))),
+        )))
     }
 }
 

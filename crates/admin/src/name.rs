@@ -12,7 +12,6 @@ use std::str::FromStr;
 pub struct ImageName {
     /// Name of the pool, or `POOL/NAMESPACE`.
     pub pool: String,
-    /// Name of the image.
     pub image: String,
 }
 
@@ -47,7 +46,6 @@ impl fmt::Display for ImageName {
 /// A snapshot of an image, such as `vms/disk1@monday`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapName {
-    /// The image.
     pub image: ImageName,
     /// Name of the snapshot.
     pub snap: String,
@@ -73,7 +71,6 @@ impl fmt::Display for SnapName {
 /// An image, now or at a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ImageAt {
-    /// The image.
     pub image: ImageName,
     /// Name of the snapshot; `None` for the current content.
     pub snap: Option<String>,
@@ -97,9 +94,10 @@ impl FromStr for ImageAt {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.contains('@') {
-            true => text.parse().map(|SnapName { image, snap }| ImageAt { image, snap: Some(snap) }),
-            false => text.parse().map(|image| ImageAt { image, snap: None }),
+        if text.contains('@') {
+            text.parse().map(|SnapName { image, snap }| ImageAt { image, snap: Some(snap) })
+        } else {
+            text.parse().map(|image| ImageAt { image, snap: None })
         }
     }
 }

@@ -6,12 +6,10 @@ use std::fmt::Write as _;
 
 /// A name that a user chose, in one line. A line break must not look like the start of another name.
 pub fn one_line(text: &str) -> Cow<'_, str> {
-    match text.contains(char::is_control) {
-        false => text.into(),
-        true => text
-            .chars()
-            .map(|c| if c.is_control() { c.escape_default().to_string() } else { c.into() })
-            .collect(),
+    if !text.contains(char::is_control) {
+        text.into()
+    } else {
+        text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.into() }).collect()
     }
 }
 

@@ -31,8 +31,9 @@ pub fn of(arg: &Arg) -> SchemaType {
     .iter()
     .any(|is| is(arg));
     let number = if !is_integer && takes(&["0.5"]) { Type::Number } else { Type::Integer };
-    match (is_integer || is::<f64>(arg)) && !takes(&SPELLINGS) {
-        true => number.into(),
-        false => SchemaType::from_iter([Type::String, number]),
+    if (is_integer || is::<f64>(arg)) && !takes(&SPELLINGS) {
+        number.into()
+    } else {
+        SchemaType::from_iter([Type::String, number])
     }
 }

@@ -70,7 +70,6 @@ pub struct Manifest {
     pub note: String,
     /// Bytes of the layers that it has added.
     pub stored: u64,
-    /// The VM.
     pub vm: Definition,
     /// Each image of its hardware.
     pub images: Vec<SavedImage>,

@@ -17,7 +17,6 @@ impl BackupId {
         BackupId(Timestamp(time.0 / 1_000 * 1_000))
     }
 
-    /// The time in the id.
     pub fn time(self) -> Timestamp {
         self.0
     }

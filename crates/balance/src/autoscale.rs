@@ -22,7 +22,6 @@ const SMALL_POOL_FILL: f64 = 0.02;
 /// A higher number for a pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scaling {
-    /// The pool.
     pub pool: PoolId,
     /// Its new `pg_num` or `pgp_num`.
     pub to: u32,

@@ -52,7 +52,6 @@ impl Outcome {
         osds.filter_map(|osd| Some((osd, self.fill(osd)?))).max_by(|a, b| a.1.total_cmp(&b.1))
     }
 
-    /// The fullest OSD that is in.
     pub fn fullest_in(&self) -> Option<(OsdId, f64)> {
         self.fullest(self.map.osds.iter().filter(|(_, info)| info.is_in()).map(|(osd, _)| *osd))
     }
@@ -96,11 +95,13 @@ impl<'a> Survey<'a> {
     pub fn without(&self, osds: &[OsdId]) -> Result<(Outcome, Layout), LayoutError> {
         let after = without(self.map, osds);
         let (layout, mut scratch) = (Layout::of(&after)?, Scratch::new());
-        let outcome =
-            self.moved(&after, &layout, |pg| match pg.set.iter().any(|osd| osds.contains(&OsdId(*osd))) {
-                true => layout.nearest(pg.id.pool, &pg.set, &layout.by_crush(pg.id, &mut scratch)),
-                false => pg.set.clone(),
-            });
+        let outcome = self.moved(&after, &layout, |pg| {
+            if pg.set.iter().any(|osd| osds.contains(&OsdId(*osd))) {
+                layout.nearest(pg.id.pool, &pg.set, &layout.by_crush(pg.id, &mut scratch))
+            } else {
+                pg.set.clone()
+            }
+        });
         Ok((outcome, layout))
     }
 

@@ -34,7 +34,6 @@ pub mod space;
 
 pub use autoscale::Scaling;
 pub use model::{Model, ModelError};
-#[cfg(feature = "canary")]
 pub use plan::Canary;
 pub use plan::{Limits, Plan};
 pub use short_sets::{complete_set, oversized_pools};

@@ -11,12 +11,12 @@ const CHANGES_MIN: usize = 8;
 /// Most PGs whose later moves are counted for [`Plan::objects_later`]. It bounds the time of a round.
 const FORECAST_PGS_MAX: usize = 4096;
 
-/// A deliberate bug that the simulator must find.
-#[cfg(feature = "canary")]
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Canary {
-    /// Replicas and primaries move whether or not that gains anything, so the planner never rests.
-    NoHysteresis,
+cairn_types::canaries! {
+    /// A deliberate bug that the simulator must find.
+    pub enum Canary {
+        /// Replicas and primaries move whether or not that gains anything, so the planner never rests.
+        NoHysteresis,
+    }
 }
 
 /// What one round may do.
@@ -29,29 +29,12 @@ pub struct Limits {
     pub pgs: usize,
     /// Most upmaps in the map.
     pub upmaps: usize,
-    /// A deliberate bug.
-    #[cfg(feature = "canary")]
-    pub canary: Option<Canary>,
 }
 
 impl Limits {
     /// Limits with these values.
     pub fn new(misplaced: Ratio, pgs: usize, upmaps: usize) -> Limits {
-        Limits {
-            misplaced,
-            pgs,
-            upmaps,
-            #[cfg(feature = "canary")]
-            canary: None,
-        }
-    }
-
-    pub(crate) fn has_hysteresis(&self) -> bool {
-        #[cfg(feature = "canary")]
-        if self.canary == Some(Canary::NoHysteresis) {
-            return false;
-        }
-        true
+        Limits { misplaced, pgs, upmaps }
     }
 }
 

@@ -3,6 +3,7 @@
 //! In each pool, an OSD should lead one in `size` of its PGs. Each change lowers the sum of the squared deviations
 //! from that, or keeps it and restores CRUSH's primary. So changes come to an end.
 
+use crate::Canary;
 use crate::plan::Round;
 use cairn_types::{OsdId, Weight};
 
@@ -44,7 +45,7 @@ impl Round<'_> {
         let difference = |place: usize| surplus[pg.set[0] as usize] - surplus[pg.set[place] as usize];
         let gains = |place: &usize| {
             let needed = if pg.by_crush.first() == Some(&pg.set[*place]) { size } else { gap };
-            difference(*place) >= needed || !self.limits.has_hysteresis()
+            difference(*place) >= needed || Canary::NoHysteresis.is_on()
         };
         let place = (1..pg.set.len()).filter(gains).max_by_key(|place| difference(*place))?;
         let mut set = pg.set.clone();

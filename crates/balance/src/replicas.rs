@@ -3,6 +3,7 @@
 //! After each move both OSDs are emptier than the source was. So the descending list of all loads falls with every
 //! move, and moves come to an end.
 
+use crate::Canary;
 use crate::model::Pg;
 use crate::plan::Round;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +76,7 @@ impl Round<'_> {
         let pg = &self.model.pgs[index];
         !pg.must_stay()
             && (pg.has_upmap || self.upmaps < self.limits.upmaps)
-            && (self.limits.has_hysteresis() || !self.has_changed(index))
+            && (!Canary::NoHysteresis.is_on() || !self.has_changed(index))
     }
 
     fn is_tiny(&self, pg: &Pg<'_>, on: i32) -> bool {
@@ -93,9 +94,10 @@ impl Round<'_> {
                 by_scope.entry(self.model.pools[pg.pool].scope).or_default().push(index);
             }
         }
-        let limit = match self.limits.has_hysteresis() {
-            true => self.model.osd(from).load() * (1.0 - GAIN_MIN),
-            false => f64::INFINITY,
+        let limit = if Canary::NoHysteresis.is_on() {
+            f64::INFINITY
+        } else {
+            self.model.osd(from).load() * (1.0 - GAIN_MIN)
         };
         let targets =
             by_scope.iter().filter_map(|(scope, pgs)| self.best_target(all, from, *scope, pgs, limit));

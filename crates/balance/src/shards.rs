@@ -276,9 +276,10 @@ impl<'a, 'b> Planner<'a, 'b> {
             let may_give_up = is_serving || lets_folds_go_on;
             holder.target.take_if(|(osd, _)| {
                 let is_stuck = is_paused || !self.is_below(*osd, self.limit(Some(*osd) == own));
-                match Some(*osd) == own {
-                    true => is_stuck,
-                    false => is_stuck && may_give_up || !self.sites.contains(*osd),
+                if Some(*osd) == own {
+                    is_stuck
+                } else {
+                    is_stuck && may_give_up || !self.sites.contains(*osd)
                 }
             });
             holder.is_complete &= !lets_folds_go_on || own.is_some_and(|osd| map.is_up(osd));
@@ -309,9 +310,10 @@ impl<'a, 'b> Planner<'a, 'b> {
     fn tend_unused(&mut self, pg: PgId, set: &mut ShardSet, lets_folds_go_on: bool, balances: bool) {
         for position in 0..set.code.width() {
             let own = set.holders[position].osd;
-            let level_max = match self.sites.is_placed(set, position) {
-                false => Some(f64::INFINITY),
-                true => own.filter(|_| balances).and_then(|own| self.sites.level_to_leave_for(own)),
+            let level_max = if !self.sites.is_placed(set, position) {
+                Some(f64::INFINITY)
+            } else {
+                own.filter(|_| balances).and_then(|own| self.sites.level_to_leave_for(own))
             };
             let other = level_max.and_then(|level_max| self.elsewhere(pg, set, position, level_max, None));
             other.into_iter().for_each(|osd| self.shift(pg, own, osd));

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 
 /// A PG with its place and its size.
 pub struct SizedPg {
-    /// The PG.
     pub id: PgId,
     /// Where it belongs. Data may still be on its way there.
     pub set: Vec<i32>,
@@ -36,13 +35,11 @@ fn estimated(stored_bytes: u64, coding: Option<&CodingStat>, set: Option<&ShardS
     }
 }
 
-/// The space that a PG reports.
 pub fn reported(map: &OsdMap, report: &PgReport) -> SpaceStat {
     let set = || map.used_shard_sets(report.pg).next();
     report.space.unwrap_or_else(|| estimated(report.stored_bytes, report.coding.as_ref(), set()))
 }
 
-/// The space of a pool.
 pub fn of_pool(map: &OsdMap, digest: &Digest, pool: PoolId) -> SpaceStat {
     let stat = digest.pools.get(&pool).copied().unwrap_or_default();
     if stat.space != SpaceStat::default() {

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Machines, and disks, whose loss is tried for each pool: the largest ones.
 const LOSSES_TRIED: usize = 12;
 
-/// The space of a pool.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PoolSpace {
     /// Bytes that clients can add before an OSD is full or the quota is reached, if no other pool grows.

@@ -73,7 +73,6 @@ pub fn key_text(key: &Key) -> String {
     BASE64_STANDARD.encode(encode(|out| write_key(out, key)))
 }
 
-/// Returns a keyring with one key.
 pub fn keyring(name: &EntityName, key: &Key) -> String {
     format!("[{name}]\n\tkey = {}\n", key_text(key))
 }

@@ -16,7 +16,6 @@ const DEFAULT_PRIORITY: u16 = 127;
 /// What a client sends.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Received {
-    /// A message.
     Message(Message),
     /// A time stamp for [`Sender::keepalive_ack`].
     Keepalive(u64),

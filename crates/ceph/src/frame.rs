@@ -118,11 +118,10 @@ fn write_crc(first: &[u8], others: &[&[Bytes]], buf: &mut BytesMut, out: &mut Ve
         return;
     }
     for piece in others.iter().copied().flatten() {
-        match piece.len() < COPY_LEN_MAX {
-            true => buf.put_slice(piece),
-            false => {
-                out.extend([buf.split().freeze(), piece.clone()].into_iter().filter(|part| !part.is_empty()))
-            }
+        if piece.len() < COPY_LEN_MAX {
+            buf.put_slice(piece)
+        } else {
+            out.extend([buf.split().freeze(), piece.clone()].into_iter().filter(|part| !part.is_empty()))
         }
     }
     buf.put_u8(COMPLETE);

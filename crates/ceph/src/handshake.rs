@@ -83,7 +83,6 @@ enum State {
 /// The other end of an authenticated connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The client.
     pub client: Client,
     /// The key that only both ends have.
     pub session_key: Key,

@@ -66,7 +66,6 @@ impl Message {
 /// An authenticated client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// Its name.
     pub name: EntityName,
     /// The key under which the OSD map has its rights.
     pub key: KeyHash,

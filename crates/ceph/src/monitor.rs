@@ -60,7 +60,6 @@ pub enum Ask {
 pub enum PoolOp {
     /// Creates a pool with this name and the default rule.
     Create(String),
-    /// Removes a pool.
     Remove(PoolId),
     /// Gets the number of a new snapshot.
     NextSnap(PoolId),

@@ -52,9 +52,10 @@ pub fn grants_of(rights: &Rights, in_namespaces: Option<&Vec<PoolGrant>>) -> Vec
 /// What a client may do with the objects of a namespace.
 pub fn access(rights: &Rights, pool: PoolId, namespace: &str) -> Option<PoolAccess> {
     let whole = rights.on_pool(pool);
-    match whole == Some(PoolAccess::Write) || widest_access(rights, pool) == whole {
-        true => whole,
-        false => whole.max(rights.on_pool(scope(pool, namespace))),
+    if whole == Some(PoolAccess::Write) || widest_access(rights, pool) == whole {
+        whole
+    } else {
+        whole.max(rights.on_pool(scope(pool, namespace)))
     }
 }
 

@@ -19,17 +19,13 @@ pub enum ObjectError {
     /// The data exceeds the maximum size of an object.
     #[error("object '{object}' would have {len} bytes; the maximum is {OBJECT_LEN_MAX}: use an image")]
     TooLarge {
-        /// Name of the object.
         object: String,
         /// Length of the data in bytes.
         len: u64,
     },
     /// The object changed during every attempt to read it.
     #[error("object '{object}' changed during each of {GET_ATTEMPTS_MAX} attempts to read it; retry later")]
-    Unsteady {
-        /// Name of the object.
-        object: String,
-    },
+    Unsteady { object: String },
     /// An operation failed.
     #[error(transparent)]
     Op(#[from] OpError),

@@ -18,7 +18,6 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Error from requesting a measurement.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the messages describe them")]
 pub enum ProbeError {
     #[error(transparent)]
     Client(#[from] ClientError),

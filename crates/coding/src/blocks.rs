@@ -39,7 +39,6 @@ impl BlockSet {
         ranges.iter().filter(|(_, len)| *len > 0).flat_map(blocks).map(|block| block as usize).collect()
     }
 
-    /// Whether it has a block.
     pub fn contains(&self, block: usize) -> bool {
         self.0.get(block / 64).is_some_and(|word| word >> (block % 64) & 1 == 1)
     }

@@ -18,7 +18,6 @@ const BITMAP_LEN_MAX: usize = (cairn_wire::op::OBJECT_LEN_MAX / BLOCK / 8) as us
 pub struct Generation(pub u64);
 
 impl Generation {
-    /// The first one of an interval.
     pub fn first(interval: Epoch) -> Generation {
         Generation(u64::from(interval.0) << 32 | 1)
     }
@@ -44,7 +43,6 @@ pub(crate) struct Allocation {
 /// Only a fold adds sectors. Writes, discards and unfolding remove them, and leave the shards as they are.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Coded {
-    /// Id of the code.
     pub code: u16,
     /// The shards.
     pub generation: Generation,
@@ -98,9 +96,10 @@ impl Coded {
 
     /// A bit for each coded sector of a block.
     pub(crate) fn sectors(&self, block: usize) -> u8 {
-        match self.bitmap.get(block / 8).is_some_and(|byte| byte >> (block % 8) & 1 == 1) {
-            true => self.mixed.get(&(block as u16)).copied().unwrap_or(ALL),
-            false => 0,
+        if self.bitmap.get(block / 8).is_some_and(|byte| byte >> (block % 8) & 1 == 1) {
+            self.mixed.get(&(block as u16)).copied().unwrap_or(ALL)
+        } else {
+            0
         }
     }
 

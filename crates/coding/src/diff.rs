@@ -36,7 +36,7 @@ pub(crate) async fn same_blocks(
     if old.code != new.code {
         return Ok(BlockSet::EMPTY);
     }
-    if old.generation == new.generation || alike.is_empty() || cx.has_bug(Canary::DiffIgnoresShards) {
+    if old.generation == new.generation || alike.is_empty() || Canary::DiffIgnoresShards.is_on() {
         return Ok(alike);
     }
     let changed = match Reader::new(cx, object, new)?.data_layout(Some(old.generation)).await {

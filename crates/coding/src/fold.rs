@@ -49,12 +49,12 @@ pub(crate) async fn put(
             put.data = put.written.pack(rows);
             cx.ask(set, *shelf, name, Verb::Put(put))
         };
-        let awaited = if cx.has_bug(Canary::CommitAfterKShards) { set.code.data.into() } else { usize::MAX };
+        let awaited = if Canary::CommitAfterKShards.is_on() { set.code.data.into() } else { usize::MAX };
         let tickets: Vec<_> = patches.iter().map(ask).collect();
         for ticket in tickets.into_iter().take(awaited) {
             match cx.answer(ticket).await {
                 Answer::Done => {}
-                Answer::Unavailable if cx.has_bug(Canary::SkipPosition) => {}
+                Answer::Unavailable if Canary::SkipPosition.is_on() => {}
                 Answer::Absent => return Err(Error::Lost),
                 _ => return Err(Error::NotStored),
             }
@@ -148,8 +148,7 @@ impl<'a> Chain<'a> {
         let own = version.coded.as_deref().unwrap_or(&none);
         let live = version.replicated | own.blocks();
         // With nothing left to read, even a generation that is lost is replaced.
-        let is_in_place =
-            own.code == code.id && self.previous.is_none() && self.cx.has_bug(Canary::PatchInPlace);
+        let is_in_place = own.code == code.id && self.previous.is_none() && Canary::PatchInPlace.is_on();
         let keeps_own = own.code == code.id && !own.blocks().is_empty() && !is_in_place;
         let rewrites = !keeps_own || self.compresses && !own.is_compressed;
         let previous = self.previous.take();
@@ -208,13 +207,16 @@ impl<'a> Chain<'a> {
         reader
             .fetch((dirty & present & changed & live).iter().map(|block| place(code, block)).collect())
             .await?;
-        let trusts_checksums = self.cx.has_bug(Canary::EqualChecksumIsEqual);
+        let trusts_checksums = Canary::EqualChecksumIsEqual.is_on();
         let checksum = |data: &[u8]| cairn_wire::Segment::new(0, data.to_vec().into()).ok()?.sums().next();
-        let is_same = |block: usize, data: &[u8]| match present.contains(block) {
-            true => reader
-                .get(place(code, block))
-                .is_some_and(|old| old == data || trusts_checksums && checksum(old) == checksum(data)),
-            false => data == ZEROS,
+        let is_same = |block: usize, data: &[u8]| {
+            if present.contains(block) {
+                reader
+                    .get(place(code, block))
+                    .is_some_and(|old| old == data || trusts_checksums && checksum(old) == checksum(data))
+            } else {
+                data == ZEROS
+            }
         };
         blocks.retain(|block, data| !is_same(*block, data));
         let patches = self.encode(&mut reader, &present, &blocks).await?;
@@ -281,7 +283,7 @@ impl<'a> Chain<'a> {
                 shard.insert(row, parity);
             }
         }
-        let forgets_zeros = self.cx.has_bug(Canary::DeadNeighbourNotZeroed);
+        let forgets_zeros = Canary::DeadNeighbourNotZeroed.is_on();
         for (block, data) in changed.iter().filter(|(_, data)| !(forgets_zeros && **data == ZEROS[..])) {
             let (position, row) = place(code, *block);
             shards[position].insert(row, data.clone());

@@ -14,10 +14,7 @@ async fn limit(cx: &Context, object: &ObjectKey) -> Result<ObjectKey> {
     let Reply::Generation(limit) = cx.call(Call::Limit(object.clone())).await? else {
         return Err(Error::Unavailable);
     };
-    Ok(shard_name(
-        object,
-        if cx.has_bug(Canary::SweepNewerEpoch) { Generation(u64::MAX >> 1) } else { limit },
-    ))
+    Ok(shard_name(object, if Canary::SweepNewerEpoch.is_on() { Generation(u64::MAX >> 1) } else { limit }))
 }
 
 async fn settled(cx: &Context, object: &ObjectKey) -> Result<Option<Settled>> {
@@ -49,7 +46,7 @@ pub(crate) async fn collect(
 ) -> Result<Vec<Stored>> {
     let limit = limit(cx, object).await?;
     let versions = versions_of(cx, object).await?;
-    let skipped = if cx.has_bug(Canary::DropWhatACloneNames) { versions.len().saturating_sub(1) } else { 0 };
+    let skipped = if Canary::DropWhatACloneNames.is_on() { versions.len().saturating_sub(1) } else { 0 };
     for set in &cx.setting.sets {
         progress.is_unswept |= !keep(cx, set, &limit, &named(set, &versions[skipped..])).await;
     }

@@ -46,42 +46,35 @@ pub use policy::Policy;
 pub use reader::fill;
 pub use stripe::weighted_sum;
 
-/// Deliberate bugs that the simulator must find.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names say it")]
-pub enum Canary {
-    CommitAfterKShards,
-    DropBeforeCommit,
-    DropWhatACloneNames,
-    PunchRewrittenBlock,
-    NumberWithoutEpoch,
-    DeadNeighbourNotZeroed,
-    FoldDuringMove,
-    DiffIgnoresShards,
-    NoSweep,
-    SweepNewerEpoch,
-    SweepRunningFold,
-    SweepUnfoundObject,
-    EndMoveWithoutSince,
-    SkipPosition,
-    PatchInPlace,
-    AbsentShardIsZeros,
-    ScrubSkipsParity,
-    CommitAfterRollback,
-    DiscardKeepsBit,
-    EqualChecksumIsEqual,
-    FoldPricedAsWrite,
-    SweepBeforeRedo,
-    MoveBeforeRedo,
-    FoldMakesClone,
-    ShardsFillOsds,
-    RecodingExpands,
-    PutBeforeHandover,
-}
-
-impl Canary {
-    /// Whether this is the `chosen` bug, in a build that has them.
-    pub fn is(self, chosen: Option<Canary>) -> bool {
-        cfg!(feature = "canary") && chosen == Some(self)
+cairn_types::canaries! {
+    /// Deliberate bugs that the simulator must find.
+    pub enum Canary {
+        CommitAfterKShards,
+        DropBeforeCommit,
+        DropWhatACloneNames,
+        PunchRewrittenBlock,
+        NumberWithoutEpoch,
+        DeadNeighbourNotZeroed,
+        FoldDuringMove,
+        DiffIgnoresShards,
+        NoSweep,
+        SweepNewerEpoch,
+        SweepRunningFold,
+        SweepUnfoundObject,
+        EndMoveWithoutSince,
+        SkipPosition,
+        PatchInPlace,
+        AbsentShardIsZeros,
+        ScrubSkipsParity,
+        CommitAfterRollback,
+        DiscardKeepsBit,
+        EqualChecksumIsEqual,
+        FoldPricedAsWrite,
+        SweepBeforeRedo,
+        MoveBeforeRedo,
+        FoldMakesClone,
+        ShardsFillOsds,
+        RecodingExpands,
+        PutBeforeHandover,
     }
 }

@@ -75,7 +75,7 @@ async fn scan(cx: &Context, mut after: ObjectKey, mut is_single: bool) -> Result
         let Some(clone) = last.filter(|last| *last != last.head()) else { break };
         (after, is_single) = (clone, true);
     }
-    if !cx.has_bug(Canary::DropBeforeCommit) {
+    if !Canary::DropBeforeCommit.is_on() {
         cx.call(Call::Barrier).await?;
     }
     Ok(all)
@@ -164,7 +164,7 @@ async fn convert_object(
     let versions = versions_of(cx, object).await?;
     let (is_cold, mut outcome) = (policy.is_cold(&versions), Ok(()));
     let may_shrink = policy.compresses_all || policy.recodes_compressed(&versions);
-    let compresses = is_cold || may_shrink && !cx.has_bug(Canary::RecodingExpands);
+    let compresses = is_cold || may_shrink && !Canary::RecodingExpands.is_on();
     let mut chain =
         policy.code.map(|code| cx.set(code.id)).transpose()?.map(|set| Chain::new(cx, set, compresses));
     let mut is_older_unfolded = false;
@@ -336,9 +336,10 @@ async fn sweep(
         let mut littered = BTreeSet::new();
         for (shard, is_intact) in &shards {
             let (object, generation) = (shard.head(), Generation(shard.snap.0));
-            match wanted.get(&object).is_some_and(|named| named.contains(&generation)) {
-                true => intact.entry(object).or_default().extend(is_intact.then_some(generation)),
-                false => littered.extend((!cx.has_bug(Canary::NoSweep)).then_some(object)),
+            if wanted.get(&object).is_some_and(|named| named.contains(&generation)) {
+                intact.entry(object).or_default().extend(is_intact.then_some(generation))
+            } else {
+                littered.extend((!Canary::NoSweep.is_on()).then_some(object))
             }
         }
         for object in littered {

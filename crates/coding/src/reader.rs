@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
                     );
                 }
             }
-            Reply::Answer(Answer::Absent) if self.cx.has_bug(Canary::AbsentShardIsZeros) => {
+            Reply::Answer(Answer::Absent) if Canary::AbsentShardIsZeros.is_on() => {
                 self.mark(position, rows, &Cell::Known(zeros()))
             }
             Reply::Answer(Answer::Absent) => self.mark(position, rows, &Cell::Lost),

@@ -158,7 +158,7 @@ pub(crate) async fn scrub(cx: &Context, set: &ShardSet, versions: &[Stored], see
                 })
                 .collect()
             };
-            if !codec.agrees(&without(None)) && !cx.has_bug(Canary::ScrubSkipsParity) {
+            if !codec.agrees(&without(None)) && !Canary::ScrubSkipsParity.is_on() {
                 let suspects: Vec<_> =
                     (0..sums.len()).filter(|position| codec.agrees(&without(Some(*position)))).collect();
                 match suspects[..] {

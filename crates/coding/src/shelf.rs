@@ -17,7 +17,6 @@ pub const SHARDS_MAX: usize = 128;
 pub struct Shelf {
     /// Pool of its objects.
     pub pool: PoolId,
-    /// Id of the code.
     pub code: u16,
     /// Position in the code.
     pub position: u8,
@@ -55,7 +54,6 @@ pub fn start_of(pool: PoolId, hash: u32) -> ObjectKey {
 pub struct Request {
     /// The map that the receiver needs.
     pub epoch: Epoch,
-    /// The shelf.
     pub shelf: Shelf,
     /// See [`shard_name`].
     pub shard: ObjectKey,
@@ -66,7 +64,6 @@ pub struct Request {
 /// What a request does with its shard.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Verb {
-    /// Reads blocks.
     Read(BlockSet),
     /// Returns the [`weighted_sum`](crate::weighted_sum) of blocks with this seed, as block 0.
     Sum(BlockSet, u64),

@@ -3,7 +3,7 @@
 
 use crate::blocks::{BlockSet, Blocks, zeros};
 use crate::shelf::{Answer, BLOCKS_MAX, Request, Shelf, Verb};
-use crate::{Canary, Coded, Generation};
+use crate::{Coded, Generation};
 use cairn_pg::{Settled, Version};
 use cairn_types::{ObjectKey, OsdId, Ratio, ShardSet, SnapId, Timestamp};
 use parking_lot::Mutex;
@@ -58,7 +58,6 @@ pub struct Stored {
 pub struct Commit {
     /// The version as the procedure has seen it.
     pub seen: Stored,
-    /// The change.
     pub change: Conversion,
 }
 
@@ -151,8 +150,6 @@ pub struct Setting {
     pub step_blocks: usize,
     /// Objects whose read errors have lasted so long that a move or an unfolding gives their blocks up.
     pub hopeless: BTreeSet<ObjectKey>,
-    /// A deliberate bug.
-    pub canary: Option<Canary>,
 }
 
 /// A procedure's access to its OSD.
@@ -164,10 +161,6 @@ pub struct Context {
 impl Context {
     pub(crate) fn accepts_loss(&self, object: &ObjectKey) -> bool {
         self.setting.hopeless.contains(&object.head())
-    }
-
-    pub(crate) fn has_bug(&self, bug: Canary) -> bool {
-        bug.is(self.setting.canary)
     }
 
     pub(crate) fn set(&self, code: u16) -> Result<&ShardSet> {

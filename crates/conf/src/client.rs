@@ -56,9 +56,10 @@ pub fn find(named: Option<&Path>, env: Option<&Path>) -> Result<PathBuf, ConfErr
 
 fn find_among(named: Option<&Path>, usual: &[&Path]) -> Result<PathBuf, ConfError> {
     if let Some(path) = named {
-        return match path.exists() {
-            true => Ok(path.to_owned()),
-            false => Err(ConfError::Missing { path: path.to_owned() }),
+        return if path.exists() {
+            Ok(path.to_owned())
+        } else {
+            Err(ConfError::Missing { path: path.to_owned() })
         };
     }
     // A file that this user may not see is found, and reading it says why it cannot be used.

@@ -48,7 +48,6 @@ pub struct ClusterPlan {
 /// Parameters of a daemon to add to a cluster.
 #[derive(Clone, Debug)]
 pub struct DaemonPlan {
-    /// Name of the daemon.
     pub name: EntityName,
     /// Addresses of the monitors.
     pub monitors: Vec<SocketAddr>,

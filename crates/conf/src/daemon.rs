@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 pub struct DaemonConf {
     /// Path from which it was loaded.
     pub path: PathBuf,
-    /// Name of the daemon.
     pub name: EntityName,
     /// Id of the cluster.
     pub fsid: Fsid,
@@ -38,9 +37,7 @@ pub struct DaemonConf {
 pub enum Role {
     /// A monitor.
     Mon(MonConf),
-    /// An OSD.
     Osd(OsdConf),
-    /// A mgr.
     Mgr(MgrConf),
 }
 

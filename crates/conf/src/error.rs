@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 /// Error from finding, reading or writing a configuration.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)] // The message of each variant explains it and its fields.
 pub enum ConfError {
     #[error(
         "no configuration found: neither {} exists; create a cluster with `cairn up`, or one of several machines with `cairn \
@@ -45,7 +44,6 @@ fn list(paths: &[PathBuf]) -> String {
 
 /// Error from creating the directory of a cluster or daemon. A failed attempt removes what it has created.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum CreateError {
     #[error("{} is not empty and has no cluster; use another directory with --dir", .path.display())]
     NotEmpty { path: PathBuf },
@@ -83,7 +81,6 @@ impl CreateError {
 
 /// Error from locking or reading a pid file.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)]
 pub enum PidFileError {
     #[error("{name} is already running (process {pid})")]
     Running { name: String, pid: i32 },

@@ -27,14 +27,10 @@ pub fn free_ports(address: IpAddrs, wanted: usize, seed: u64) -> Result<Vec<Sock
         .filter(|addrs| addrs.all().all(is_free))
         .take(wanted)
         .collect();
-    match free.len() == wanted {
-        true => Ok(free),
-        false => Err(CreateError::NoPorts {
-            address: missing.unwrap_or(address.first),
-            wanted,
-            from: FIRST,
-            to: LAST,
-        }),
+    if free.len() == wanted {
+        Ok(free)
+    } else {
+        Err(CreateError::NoPorts { address: missing.unwrap_or(address.first), wanted, from: FIRST, to: LAST })
     }
 }
 

@@ -126,7 +126,6 @@ impl<K: Copy + Into<u64>, V> RingMap<K, V> {
         self.slots.into_iter().filter_map(|(_, value)| value)
     }
 
-    /// The values from this key on.
     pub fn values_from(&mut self, key: K) -> impl Iterator<Item = &mut V> {
         let (Ok(at) | Err(at)) = self.search(key);
         self.slots.range_mut(at..).filter_map(|(_, value)| value.as_mut())

@@ -2,7 +2,6 @@
 //! object.
 
 // The macro criterion_group! creates a public function without documentation.
-#![allow(missing_docs)]
 
 use cairn_crush::placement::object_hash;
 use cairn_crush::{CrushMap, Placer, Scratch, text};

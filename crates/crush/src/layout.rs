@@ -57,7 +57,6 @@ impl Layout {
         Placement { placer: &self.placer, osds: &self.osds, overrides: &self.overrides }
     }
 
-    /// The rule of a pool.
     pub fn rule(&self, pool: PoolId) -> Option<&RuleCheck> {
         self.pools.get(&pool).and_then(|pool| self.rules.get(&(pool.rule, pool.size)))
     }

@@ -15,7 +15,6 @@ const NAMESPACE_SEPARATOR: u8 = 0x1f;
 /// Properties of a pool that affect placement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pool {
-    /// ID of the pool.
     pub id: PoolId,
     /// Number of replicas, or of chunks of an erasure code.
     pub size: u32,
@@ -68,9 +67,7 @@ pub fn stable_mod(x: u32, count: u32) -> u32 {
 /// Properties of an OSD that affect placement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OsdState {
-    /// Whether the OSD exists.
     pub exists: bool,
-    /// Whether the OSD is up.
     pub is_up: bool,
     /// In-weight: 1.0 is fully in, 0 is out.
     pub weight: Weight,

@@ -57,7 +57,6 @@ pub enum Event<'a> {
         /// First and last number of replicas.
         num_rep: (i32, i32),
     },
-    /// One mapping.
     Mapping {
         /// Rule number.
         rule: usize,
@@ -94,7 +93,6 @@ pub enum Event<'a> {
     },
     /// Utilization of one device.
     Device {
-        /// ID of the device.
         device: usize,
         /// Number of inputs mapped to it.
         stored: i32,
@@ -207,9 +205,10 @@ impl Pass<'_> {
         for (device, (&stored, weight)) in stored.iter().zip(weights).enumerate() {
             let share = weight.0 as f32 / total_weight as f32;
             let expected = share * expected_total;
-            let is_shown = match options.show_utilization {
-                true => expected > 0.0 && stored > 0,
-                false => options.show_utilization_all,
+            let is_shown = if options.show_utilization {
+                expected > 0.0 && stored > 0
+            } else {
+                options.show_utilization_all
             };
             if is_shown {
                 report(Event::Device { device, stored, expected })?;
@@ -312,10 +311,7 @@ impl fmt::Display for Event<'_> {
 }
 
 /// Formats items as Ceph prints a vector: `[1,2,3]`.
-pub struct Items<'a>(
-    /// The items.
-    pub &'a [i32],
-);
+pub struct Items<'a>(pub &'a [i32]);
 
 impl fmt::Display for Items<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -346,15 +342,14 @@ impl fmt::Display for General {
         let exponent: i32 = exponent.parse().unwrap_or(0);
         if (-4..DIGITS).contains(&exponent) {
             let fixed = format!("{value:.*}", (DIGITS - 1 - exponent) as usize);
-            let trimmed = match fixed.contains('.') {
-                true => fixed.trim_end_matches('0').trim_end_matches('.'),
-                false => &fixed,
-            };
+            let trimmed =
+                if fixed.contains('.') { fixed.trim_end_matches('0').trim_end_matches('.') } else { &fixed };
             return f.write_str(trimmed);
         }
-        let mantissa = match mantissa.contains('.') {
-            true => mantissa.trim_end_matches('0').trim_end_matches('.'),
-            false => mantissa,
+        let mantissa = if mantissa.contains('.') {
+            mantissa.trim_end_matches('0').trim_end_matches('.')
+        } else {
+            mantissa
         };
         let sign = if exponent < 0 { '-' } else { '+' };
         write!(f, "{mantissa}e{sign}{:02}", exponent.abs())

@@ -21,7 +21,6 @@ pub enum MapError {
     Shadow {
         /// Original bucket.
         bucket: i32,
-        /// ID of the shadow.
         shadow: i32,
     },
     /// There are too many rules.
@@ -59,7 +58,6 @@ pub enum MapError {
     /// A bucket contains an item that does not exist.
     #[error("bucket {bucket} holds {item}, which the map does not have")]
     MissingItem {
-        /// ID of the bucket.
         bucket: i32,
         /// ID of the missing item.
         item: i32,
@@ -90,7 +88,6 @@ pub enum MapError {
     ChooseArgShape {
         /// ID of the choose-args set.
         set: i64,
-        /// ID of the bucket.
         bucket: i32,
         /// Number of items in the bucket.
         items: usize,

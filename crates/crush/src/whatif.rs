@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 pub enum Change {
     /// Adds an OSD, which is up and in, to a bucket.
     AddOsd {
-        /// ID of the new OSD.
         osd: OsdId,
         /// CRUSH weight of the OSD.
         weight: Weight,
@@ -31,12 +30,7 @@ pub enum Change {
         item: i32,
     },
     /// Sets the in-weight of an OSD: 0 is out, 1.0 is fully in.
-    Reweight {
-        /// ID of the OSD.
-        osd: OsdId,
-        /// New in-weight.
-        weight: Weight,
-    },
+    Reweight { osd: OsdId, weight: Weight },
     /// Sets the CRUSH weight of an item.
     CrushReweight {
         /// ID of a device or bucket.

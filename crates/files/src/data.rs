@@ -25,9 +25,10 @@ pub enum Data {
 impl Data {
     /// Opens a path; `-` is the standard input. A character device may never end, so it needs a size.
     pub fn open(path: &Path, has_size: bool, meter: &Meter) -> io::Result<Data> {
-        let mut file = match is_standard(path) {
-            true => File::from(io::stdin().as_fd().try_clone_to_owned()?),
-            false => File::open(path)?,
+        let mut file = if is_standard(path) {
+            File::from(io::stdin().as_fd().try_clone_to_owned()?)
+        } else {
+            File::open(path)?
         };
         let kind = file.metadata()?.file_type();
         if kind.is_dir() {

@@ -1,4 +1,6 @@
 //! The destination of an export. A partial file never gets its final name.
+//!
+//! Needs: root
 
 use crate::file::ZeroedFile;
 use crate::new_file::{Existing, NewFile};

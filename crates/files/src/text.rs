@@ -38,9 +38,10 @@ pub fn token(path: &Path) -> anyhow::Result<String> {
 /// Reads a file of at most `len_max` bytes as it is; `-` is the standard input.
 pub fn bytes(path: &Path, len_max: u64) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = match is_standard(path) {
-        true => io::stdin().take(len_max + 1).read_to_end(&mut bytes),
-        false => File::open(path).and_then(|file| file.take(len_max + 1).read_to_end(&mut bytes)),
+    let read = if is_standard(path) {
+        io::stdin().take(len_max + 1).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(len_max + 1).read_to_end(&mut bytes))
     };
     let len = read.with_context(|| unreadable(path))? as u64;
     ensure!(

@@ -7,7 +7,6 @@ use std::future::Future;
 /// Properties of a device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BlockInfo {
-    /// Size in bytes.
     pub size_bytes: u64,
     /// Whether the device rejects all changes.
     pub read_only: bool,

@@ -5,7 +5,7 @@
 //! loss of any one machine.
 
 use crate::placement::{Planner, after_relocations, restart_in_place};
-use crate::{Halt, Leave, Machines, NoPlace, Phase, Restart, State, Vm, VmName, canary_on};
+use crate::{Canary, Halt, Leave, Machines, NoPlace, Phase, Restart, State, Vm, VmName};
 use cairn_types::{HealthCode, HostName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +102,7 @@ fn check_vm(name: &VmName, vm: &Vm, now: Timestamp, add: &mut impl FnMut(HealthC
     let (Some(node), status) = (placement.occupies(), &placement.status) else { return };
     // A pause is wanted, and a silent machine is back or lost within a lease.
     let halt = status.halt.filter(|halt| !matches!(halt, Halt::Paused | Halt::MachineSilent));
-    if let Some(halt) = halt.filter(|_| !canary_on!(HaltIgnored)) {
+    if let Some(halt) = halt.filter(|_| !Canary::HaltIgnored.is_on()) {
         add(
             HealthCode::VmHalted,
             format!("VM {name} on {node} {}: {halt}", halt.effect()),
@@ -163,7 +163,7 @@ fn stranded(state: &State, machines: &Machines) -> impl Iterator<Item = (HostNam
 /// Returns what VMs would suffer if a machine were shut down or switched off now. Machines without a risk are left out.
 pub fn stop_risks(state: &State, machines: Option<&Machines>) -> BTreeMap<HostName, Vec<String>> {
     let mut risks: BTreeMap<HostName, Vec<String>> = BTreeMap::new();
-    if canary_on!(StopIgnoresVms) {
+    if Canary::StopIgnoresVms.is_on() {
         return risks;
     }
     let Some(machines) = machines else {

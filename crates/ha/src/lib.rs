@@ -15,7 +15,6 @@
 //! `docs/internals/ha.md` has the design and its reasons, and says what is connected already.
 
 pub mod agent;
-#[cfg(any(test, feature = "canary"))]
 mod canary;
 pub mod guard;
 pub mod health;
@@ -29,7 +28,6 @@ mod report;
 mod state;
 pub mod timing;
 
-#[cfg(any(test, feature = "canary"))]
 pub use canary::Canary;
 pub use message::{Answer, Assignment, BootId, Guest, Order, Renewal};
 pub use names::{Incarnation, ParseVmNameError, RuleId, VmName};
@@ -40,18 +38,3 @@ pub use state::{
     Batch, Command, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Processor, Reason,
     Requested, Restart, Rule, Shutdown, Spec, Startup, State, Step, Vm,
 };
-
-/// Whether a deliberate bug is switched on. Always false outside tests.
-macro_rules! canary_on {
-    ($name:ident) => {{
-        #[cfg(any(test, feature = "canary"))]
-        {
-            $crate::Canary::$name.is_on()
-        }
-        #[cfg(not(any(test, feature = "canary")))]
-        {
-            false
-        }
-    }};
-}
-pub(crate) use canary_on;

@@ -12,7 +12,6 @@ pub const MAX_MEMBERS: usize = 1 << 6;
 pub const MAX_POOLS: usize = 16;
 /// Bridges of a VM.
 pub const MAX_BRIDGES: usize = 16;
-/// Bridges of a machine.
 pub const MAX_MACHINE_BRIDGES: usize = 256;
 /// Features of a machine.
 pub const MAX_FEATURES: usize = 256;

@@ -80,7 +80,6 @@ pub struct Answer {
 /// An incarnation that a machine has to take care of.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Its VM.
     pub vm: VmName,
     /// What to do with it.
     pub order: Order,

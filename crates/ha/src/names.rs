@@ -31,9 +31,10 @@ impl FromStr for VmName {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         let starts_well = text.starts_with(|first: char| first.is_ascii_alphanumeric());
-        match starts_well && text.len() <= VmName::LEN_MAX && text.bytes().all(plain) {
-            true => Ok(VmName(text.into())),
-            false => Err(ParseVmNameError),
+        if starts_well && text.len() <= VmName::LEN_MAX && text.bytes().all(plain) {
+            Ok(VmName(text.into()))
+        } else {
+            Err(ParseVmNameError)
         }
     }
 }

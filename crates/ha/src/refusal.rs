@@ -8,7 +8,6 @@ use thiserror::Error;
 
 /// The reason why a request was rejected. Nothing changed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[allow(missing_docs)] // The messages explain them.
 pub enum Refusal {
     #[error("there is no VM {vm}; check the name")]
     NoVm { vm: VmName },

@@ -50,7 +50,6 @@ const HEADER_BYTES_MAX: usize = 16 << 10;
 pub enum Security {
     /// Not at all: for this machine and trusted networks.
     None,
-    /// By TLS.
     Tls(Arc<ServerConfig>),
 }
 

@@ -14,26 +14,16 @@ pub type AuthList = SharedMap<EntityName, AuthEntity>;
 pub enum AuthCommand {
     /// Allows an entity to connect with a key. The name must be free or revoked.
     Create {
-        /// The new entity.
         name: EntityName,
-        /// Its key.
         key: AuthKey,
         /// What it may do.
         rights: Rights,
     },
     /// Allows one more key. A client keeps its earlier keys, a daemon or machine only the newest of them. A key
     /// that is known gets the later end of its validity.
-    AddKey {
-        /// The entity.
-        name: EntityName,
-        /// Its new key.
-        key: AuthKey,
-    },
+    AddKey { name: EntityName, key: AuthKey },
     /// Revokes all keys of an entity but the newest.
-    RevokeOldKeys {
-        /// The entity.
-        name: EntityName,
-    },
+    RevokeOldKeys { name: EntityName },
     /// Revokes all keys of an entity, and of the daemons of a machine. Its entry stays, so that a daemon's
     /// certificate is rejected too.
     Revoke {
@@ -71,7 +61,6 @@ impl AuthCommand {
 /// A client that uses some pools or namespaces.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hypervisor {
-    /// Its name.
     pub name: EntityName,
     /// All that it may use.
     pub grants: Vec<PoolGrant>,
@@ -84,7 +73,6 @@ pub struct Hypervisor {
 /// A right on a pool, or on one of its namespaces.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct PoolGrant {
-    /// The pool.
     pub pool: PoolId,
     /// `None` for all namespaces.
     pub namespace: Option<String>,

@@ -91,7 +91,6 @@ pub enum Query {
     OsdMap(Option<Epoch>),
     /// The monitor map.
     MonMap,
-    /// The mgr map.
     MgrMap,
     /// All settings with their sections.
     Config,
@@ -175,7 +174,6 @@ pub enum Query {
 
 /// The result of a query.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)] // Each variant is the result of the query with the same name.
 pub enum Reading {
     Version(u64),
     Status(Status),

@@ -20,7 +20,6 @@ impl fmt::Debug for Key {
 pub enum Service {
     /// The OSDs.
     Osd,
-    /// The mgrs.
     Mgr,
 }
 

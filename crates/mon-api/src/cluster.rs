@@ -41,7 +41,6 @@ pub enum ClusterCommand {
 /// The client that holds the lock of an image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LockOwner {
-    /// Its session.
     pub session: SessionId,
     /// Its last known address. For information only.
     pub addr: Option<IpAddr>,

@@ -45,7 +45,6 @@ pub enum OptionKind {
 /// Definition of an option.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OptionSpec {
-    /// Name of the option.
     pub name: &'static str,
     /// Valid values.
     pub kind: OptionKind,
@@ -197,16 +196,13 @@ pub enum ConfigCommand {
     Set {
         /// The daemons it applies to.
         section: ConfigSection,
-        /// Name of the option.
         option: String,
-        /// The new value.
         value: String,
     },
     /// Removes a setting.
     Remove {
         /// The daemons it applied to.
         section: ConfigSection,
-        /// Name of the option.
         option: String,
     },
 }

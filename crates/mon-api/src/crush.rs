@@ -17,7 +17,6 @@ pub struct CrushEdit {
 
 /// One change in a [`CrushEdit`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "each variant explains its fields")]
 pub enum CrushChange {
     /// Sets or removes the device class of an OSD.
     Class { osd: OsdId, class: Option<String> },

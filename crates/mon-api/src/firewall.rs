@@ -21,7 +21,6 @@ pub const SOURCES_MAX: usize = 16;
 /// Length of a rule's comment in bytes.
 pub const COMMENT_LEN_MAX: usize = 80;
 
-/// The rules of tags.
 pub type TagRules = BTreeMap<String, Vec<Rule>>;
 
 /// The firewall settings of a VM. The default filters nothing.
@@ -37,7 +36,6 @@ pub struct Firewall {
 }
 
 impl Firewall {
-    /// Whether the source filter is on.
     pub fn filters_sources(&self) -> bool {
         self.source_filter == Some(true)
     }
@@ -78,7 +76,6 @@ pub struct Listed<'a> {
     pub tag: Option<&'a str>,
     /// Its place there, from 1.
     pub number: usize,
-    /// The rule.
     pub rule: &'a Rule,
 }
 
@@ -98,7 +95,6 @@ pub struct TagPatch {
     pub tag: String,
     /// Its rules as the sender has read them.
     pub before: Vec<Rule>,
-    /// Its new rules.
     pub after: Vec<Rule>,
 }
 
@@ -178,7 +174,6 @@ impl fmt::Display for Rule {
 
 /// What a rule does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Verdict {
     Allow,
     Drop,
@@ -220,7 +215,6 @@ const PROTOCOL_FORM: &str =
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct IpProtocol(pub u8);
 
-#[allow(missing_docs)]
 impl IpProtocol {
     /// Stands for ICMPv6, too.
     pub const ICMP: IpProtocol = IpProtocol(1);
@@ -260,7 +254,6 @@ const PORTS_FORM: &str = "a port must be 1 to 65535, or a range such as 8000-809
 
 /// A port, or a range with both its ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub struct Ports {
     pub first: u16,
     pub last: u16,

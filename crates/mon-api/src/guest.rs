@@ -125,7 +125,6 @@ impl Init {
 /// An address in a network, such as `192.0.2.10/24`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Address {
-    /// The address.
     pub ip: IpAddr,
     /// Leading bits that all addresses of the network share.
     pub prefix: u8,
@@ -157,13 +156,14 @@ impl FromStr for Address {
         let address = text.split_once('/').and_then(parse).filter(|it| (1..=it.bits()).contains(&it.prefix));
         let address = address.ok_or("must be an address with its prefix length, such as 192.0.2.10/24")?;
         let names_network = matches!(address.ip, IpAddr::V4(ip) if address.prefix < 31 && ip.to_bits() << address.prefix == 0);
-        match names_network
+        if names_network
             || address.ip.is_unspecified()
             || address.ip.is_loopback()
             || address.ip.is_multicast()
         {
-            true => Err("must be the address of one host, such as 192.0.2.10/24"),
-            false => Ok(address),
+            Err("must be the address of one host, such as 192.0.2.10/24")
+        } else {
+            Ok(address)
         }
     }
 }

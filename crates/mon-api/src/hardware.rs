@@ -266,9 +266,12 @@ impl Hardware {
 
     /// Checks all limits. Monitors store nothing else.
     pub fn check(&self) -> Result<(), HardwareError> {
-        let range = |what, found: u64, min: u64, max: u64| match (min..=max).contains(&found) {
-            true => Ok(()),
-            false => Err(HardwareError::Range { what, found, min, max }),
+        let range = |what, found: u64, min: u64, max: u64| {
+            if (min..=max).contains(&found) {
+                Ok(())
+            } else {
+                Err(HardwareError::Range { what, found, min, max })
+            }
         };
         range("number of processors", self.cpus.into(), 1, CPUS_MAX.into())?;
         range("memory in MiB", self.memory_mib, MEMORY_MIB_MIN, MEMORY_MIB_MAX)?;
@@ -458,9 +461,10 @@ impl VmPatch {
 fn check_bridge(name: &str) -> Result<(), HardwareError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let starts_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
-    match starts_well && name.len() <= BRIDGE_LEN_MAX && name.bytes().all(plain) {
-        true => Ok(()),
-        false => Err(HardwareError::Bridge),
+    if starts_well && name.len() <= BRIDGE_LEN_MAX && name.bytes().all(plain) {
+        Ok(())
+    } else {
+        Err(HardwareError::Bridge)
     }
 }
 
@@ -531,9 +535,10 @@ impl MachineType {
 
 impl Serialize for MachineType {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.is_i440fx() {
-            true => VariantSince::<3>::serialize(&self.0, serializer),
-            false => self.0.serialize(serializer),
+        if self.is_i440fx() {
+            VariantSince::<3>::serialize(&self.0, serializer)
+        } else {
+            self.0.serialize(serializer)
         }
     }
 }
@@ -551,9 +556,10 @@ impl FromStr for MachineType {
     fn from_str(text: &str) -> Result<Self, HardwareError> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
         let has_chipset = text.starts_with("pc-q35-") || text.starts_with("pc-i440fx-");
-        match has_chipset && text.len() <= MachineType::LEN_MAX && text.bytes().all(plain) {
-            true => Ok(MachineType(text.to_owned())),
-            false => Err(HardwareError::Machine),
+        if has_chipset && text.len() <= MachineType::LEN_MAX && text.bytes().all(plain) {
+            Ok(MachineType(text.to_owned()))
+        } else {
+            Err(HardwareError::Machine)
         }
     }
 }
@@ -820,7 +826,6 @@ impl fmt::Display for AllowedPort {
 
 /// The protocol of a forwarded or allowed port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Protocol {
     Tcp,
     Udp,
@@ -872,7 +877,6 @@ impl FromStr for Mac {
 
 /// The reason why there can be no VM with some hardware.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[allow(missing_docs)] // The messages explain them.
 pub enum HardwareError {
     #[error("invalid {what} {found}: must be {min} to {max}")]
     Range { what: &'static str, found: u64, min: u64, max: u64 },

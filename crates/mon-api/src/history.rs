@@ -11,7 +11,6 @@ pub const PERIODS: [(&str, u64); 4] =
 
 /// A VM or a machine, as users name it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Subject {
     Vm(VmName),
     Node(HostName),
@@ -19,7 +18,6 @@ pub enum Subject {
 
 /// A VM or a machine, by an identifier that a rename keeps and a namesake lacks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum Key {
     Vm(u128),
     Node(NodeId),
@@ -43,7 +41,6 @@ pub enum Standing {
 pub struct Event {
     /// By the clock of the leader.
     pub at: Timestamp,
-    /// The new standing.
     pub standing: Standing,
     /// The machine of a VM.
     pub node: Option<HostName>,

@@ -163,7 +163,6 @@ pub enum KeyState {
     Unknown,
     /// Its key lies in the open.
     Open(u64),
-    /// Its key is sealed.
     Sealed(u64),
     /// It waits for its key.
     Locked,
@@ -270,7 +269,6 @@ pub enum KeyCommand {
     Protect {
         /// What the sender has seen.
         from: Protection,
-        /// The new protection.
         to: Protection,
     },
     /// A machine becomes a holder, or has a new key. It must have stored the private key.

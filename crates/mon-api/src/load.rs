@@ -68,11 +68,9 @@ impl Load {
 /// A running guest.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GuestReport {
-    /// Its VM.
     pub vm: VmName,
     /// The identifier of its hardware, which a rename keeps.
     pub uuid: u128,
-    /// Its incarnation.
     pub incarnation: Incarnation,
     /// Its recent work.
     pub per_second: Counters,

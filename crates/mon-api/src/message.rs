@@ -152,10 +152,7 @@ pub fn from_frame<M: WireMessage>(frame: &Frame) -> Result<M, ReadError> {
     }
     let [segment] = frame.payload().segments() else { return Err(ReadError::Payload) };
     let (message, used) = frame.level().scope(|| bincode::serde::decode_from_slice(segment.data(), LARGE))?;
-    match version == M::VERSION && used != segment.data().len() {
-        true => Err(ReadError::Payload),
-        false => Ok(message),
-    }
+    if version == M::VERSION && used != segment.data().len() { Err(ReadError::Payload) } else { Ok(message) }
 }
 
 fn sample_call() -> Call {

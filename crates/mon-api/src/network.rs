@@ -62,7 +62,6 @@ pub fn is_interface_name(name: &str) -> bool {
 pub enum BridgeChange {
     /// Creates a bridge, now and after each boot.
     Create {
-        /// Name of the bridge.
         name: String,
         /// The card that connects it. The bridge takes over its addresses and routes.
         port: Option<String>,
@@ -70,10 +69,7 @@ pub enum BridgeChange {
         is_vlan_aware: bool,
     },
     /// Removes a bridge that cairn has created. Its card gets the addresses and routes back.
-    Remove {
-        /// Name of the bridge.
-        name: String,
-    },
+    Remove { name: String },
 }
 
 impl BridgeChange {

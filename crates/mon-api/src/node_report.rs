@@ -15,7 +15,6 @@ pub const DISKS_MAX: usize = 64;
 pub const DISK_OSDS_MAX: usize = 128;
 /// Most unreachable addresses in a report.
 pub const UNREACHABLE_MAX: usize = 16;
-/// Interval of the reports.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Time without a report after which a machine counts as down: three in a row are missing.
 pub const SILENT_MAX: Duration = Duration::from_secs(30);
@@ -82,9 +81,7 @@ pub struct FileSystem {
 pub struct Disk {
     /// Path of its device.
     pub path: String,
-    /// Size of the disk.
     pub size_bytes: u64,
-    /// Model, if it has one.
     pub model: Option<String>,
     /// Serial number, if it has one.
     pub serial: Option<String>,

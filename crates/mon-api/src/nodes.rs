@@ -40,7 +40,6 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
-    /// The label of local nodes.
     pub const LOCAL_LABEL: &str = "cairn/local";
     /// The label of machines that have joined as witnesses.
     pub const WITNESS_LABEL: &str = "cairn/witness";
@@ -74,7 +73,6 @@ pub struct NodeMap {
 /// The crash of a daemon.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Crash {
-    /// The daemon.
     pub daemon: EntityName,
     /// Its machine.
     pub node: HostName,
@@ -122,7 +120,6 @@ pub enum NodeCommand {
         /// Whether the machine is being serviced.
         on: bool,
     },
-    /// Removes a node.
     Remove {
         /// Name of the machine.
         name: HostName,

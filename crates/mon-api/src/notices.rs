@@ -67,7 +67,6 @@ pub enum Payload {
 /// Where notices go.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Address {
-    /// By mail.
     Mail {
         /// The recipients.
         to: Vec<String>,
@@ -202,7 +201,6 @@ impl Target {
 /// How bad a failed health check is. The order is that of importance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Level {
-    /// Its severity.
     pub severity: Severity,
     /// Number of machines, daemons, VMs or certificates that it is about. 1 for other checks.
     pub count: u64,
@@ -224,9 +222,7 @@ pub enum NoticeEvent {
     },
     /// A VM failed, and runs again.
     Failover {
-        /// The VM.
         vm: VmName,
-        /// Its new incarnation.
         incarnation: Incarnation,
         /// Its machine.
         node: HostName,
@@ -274,7 +270,6 @@ pub struct NoticeMap {
     pub last_id: u64,
     /// Time since which there are targets. What happened before is not told.
     pub since: Timestamp,
-    /// The targets by name.
     pub targets: SharedMap<String, Target>,
     /// Notices that a target does not have yet, by number.
     pub notices: SharedMap<u64, Notice>,

@@ -109,7 +109,6 @@ pub enum OsdCommand {
         weight: Option<Weight>,
         /// New device class, if it changes.
         class: Option<String>,
-        /// New location.
         location: Location,
     },
     /// Replaces the whole CRUSH map.
@@ -194,7 +193,6 @@ pub struct PathReport {
     pub reporter: OsdId,
     /// An OSD at the other end.
     pub target: OsdId,
-    /// The network of the path.
     pub network: Network,
     /// `None` if the path works again.
     pub fault: Option<PathFault>,

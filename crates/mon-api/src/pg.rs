@@ -89,7 +89,6 @@ pub struct ShardsDone {
     pub from: OsdId,
     /// The placement group.
     pub pg: PgId,
-    /// Id of the code.
     pub code: u16,
     /// The targets that were chosen up to this epoch have all shards. `None`: no object uses the code any more.
     pub filled: Option<Epoch>,
@@ -105,6 +104,5 @@ pub struct ShardsUsed {
     pub from: OsdId,
     /// The placement group.
     pub pg: PgId,
-    /// Id of the code.
     pub code: u16,
 }

@@ -6,9 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A change to pools.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PoolCommand {
-    /// Creates a pool.
     Create {
-        /// Name of the new pool.
         name: String,
         /// Number of copies. Default: 3.
         size: Option<u8>,
@@ -24,26 +22,20 @@ pub enum PoolCommand {
     },
     /// Changes a setting of a pool.
     Set {
-        /// Name of the pool.
         name: String,
         /// The setting and its new value.
         setting: PoolSetting,
     },
     /// Removes a pool with all its data.
     Remove {
-        /// Name of the pool.
         name: String,
         /// The name again, as a confirmation.
         confirm: String,
     },
     /// Returns the next snapshot number of a pool.
-    NextSnap {
-        /// Name of the pool.
-        name: String,
-    },
+    NextSnap { name: String },
     /// Removes what objects were preserved for a snapshot.
     RemoveSnap {
-        /// Name of the pool.
         name: String,
         /// Number of the snapshot.
         snap: SnapId,
@@ -95,7 +87,6 @@ pub enum ScaleStep {
 /// The name that an image has now. Each reference with its id, or with no id and the name `from`, gets both.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NamedImage {
-    /// Its pool.
     pub pool: PoolId,
     /// Its RBD id.
     pub id: String,
@@ -105,7 +96,6 @@ pub struct NamedImage {
     pub to: Option<String>,
 }
 
-/// A setting of a pool.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PoolSetting {
     /// Number of copies. `min_size` follows it.
@@ -126,7 +116,6 @@ pub enum PoolSetting {
     QuotaObjects(u64),
     /// Whether the number of placement groups may be changed automatically.
     Autoscale(bool),
-    /// New name of the pool.
     Name(String),
     /// Number of groups that CRUSH places independently. It can be raised up to `pg_num`. Upmaps keep the groups where
     /// they are, as far as the map has room for them.

@@ -32,7 +32,6 @@ pub struct Provider {
 pub struct ProviderMap {
     /// Version of the map. It increases with every change.
     pub version: u64,
-    /// The provider.
     pub provider: Option<Provider>,
 }
 

@@ -120,9 +120,10 @@ impl Path {
             Some(name) => format!("/{kind}/{name}"),
             None => format!("/{kind}"),
         };
-        match meant == self.0 {
-            true => Ok(()),
-            false => Err(format!("invalid path '{self}': no role counts there; did you mean {meant}?")),
+        if meant == self.0 {
+            Ok(())
+        } else {
+            Err(format!("invalid path '{self}': no role counts there; did you mean {meant}?"))
         }
     }
 
@@ -152,15 +153,16 @@ impl TryFrom<String> for Path {
 
     fn try_from(text: String) -> Result<Path, String> {
         let has_parts = |parts: &str| parts.is_empty() || parts.split('/').all(|part| !part.is_empty());
-        match text.strip_prefix('/').is_some_and(has_parts)
+        if text.strip_prefix('/').is_some_and(has_parts)
             && text.len() <= Path::LEN_MAX
             && !text.contains(char::is_control)
         {
-            true => Ok(Path(text)),
-            false => Err(format!(
+            Ok(Path(text))
+        } else {
+            Err(format!(
                 "invalid path '{}': must be such as /, /pools/vms or /vms/web-1",
                 text.escape_default().take(Path::LEN_MAX).collect::<String>()
-            )),
+            ))
         }
     }
 }
@@ -186,7 +188,6 @@ impl Grant {
         Grant { path: Path("/".to_owned()), role: Role::Admin }
     }
 
-    /// Whether it includes a right on a path.
     pub fn includes(&self, right: Right, path: &Path) -> bool {
         self.path.contains(path) && self.role.includes(right, path)
     }

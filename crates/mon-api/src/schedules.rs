@@ -65,9 +65,7 @@ pub fn snapshot_line(name: &str) -> Option<u32> {
 /// An image by the names of its pool and itself.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ImagePath {
-    /// Name of the pool.
     pub pool: String,
-    /// Name of the image.
     pub image: String,
 }
 
@@ -108,7 +106,6 @@ pub struct Peer {
 pub struct Destination {
     /// Name of the cluster.
     pub peer: String,
-    /// Name of the pool.
     pub pool: String,
 }
 
@@ -161,7 +158,6 @@ pub struct Schedule {
 pub struct ScheduleMap {
     /// Version that changes with each schedule or cluster that is set or removed, but not with the results.
     pub version: u64,
-    /// The schedules.
     pub schedules: SharedMap<ImagePath, Schedule>,
     /// Other clusters by the names that they have here.
     pub peers: SharedMap<String, Peer>,
@@ -188,7 +184,6 @@ impl ScheduleMap {
         self.vms.range(of.without_job()..=VmJob { job: Some(u32::MAX), ..of.clone() })
     }
 
-    /// Returns the schedules without their results.
     pub fn without_results(&self) -> ScheduleMap {
         let reset = |(image, schedule): (&ImagePath, &Schedule)| {
             // What the copy has must not be removed here.
@@ -229,7 +224,6 @@ impl ScheduleMap {
 /// Settings of a schedule. Those that are `None` stay.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SchedulePatch {
-    /// The image by name.
     pub image: ImagePath,
     /// The image by id. The schedule of a former namesake is replaced.
     pub id: ImageId,
@@ -257,7 +251,6 @@ pub struct NamedPool {
 pub enum ScheduleCommand {
     /// Adds the schedule of an image, or replaces it.
     Set {
-        /// The image.
         image: ImagePath,
         /// Time between two snapshots, milliseconds.
         every_ms: u64,
@@ -267,13 +260,9 @@ pub enum ScheduleCommand {
         to: Option<Destination>,
     },
     /// Ends the schedule of an image. Its snapshots stay.
-    Remove {
-        /// The image.
-        image: ImagePath,
-    },
+    Remove { image: ImagePath },
     /// Records what became of an attempt.
     Record {
-        /// The image.
         image: ImagePath,
         /// Time of the run, if it succeeded at least in part.
         run: Option<Timestamp>,
@@ -284,7 +273,6 @@ pub enum ScheduleCommand {
     },
     /// Records how far the copy of an image is.
     RecordCopy {
-        /// The image.
         image: ImagePath,
         /// Time of the newest snapshot that the copy has, if there is a newer one.
         newest: Option<Timestamp>,
@@ -294,10 +282,7 @@ pub enum ScheduleCommand {
         failure: Option<String>,
     },
     /// Makes a snapshot now, and sends it.
-    Run {
-        /// The image.
-        image: ImagePath,
-    },
+    Run { image: ImagePath },
     /// Adds another cluster, or gives a known one new addresses and credentials.
     AddPeer {
         /// Its name here.

@@ -15,11 +15,9 @@ pub struct Status {
     pub health: Health,
     /// Status of the monitors.
     pub mon: MonStatus,
-    /// Status of the mgrs.
     pub mgr: MgrStatus,
     /// Status of the OSDs.
     pub osd: OsdStatus,
-    /// Status of the pools.
     pub pool: PoolStatus,
     /// Status of the placement groups.
     pub pg: PgStatus,
@@ -47,12 +45,9 @@ pub struct MonStatus {
     pub changing: bool,
 }
 
-/// Status of the mgrs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MgrStatus {
-    /// Name of the active mgr.
     pub active: Option<String>,
-    /// Names of the standbys.
     pub standbys: Vec<String>,
 }
 
@@ -71,7 +66,6 @@ pub struct OsdStatus {
     pub flags: Vec<String>,
 }
 
-/// Status of the pools.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PoolStatus {
     /// Number of pools.

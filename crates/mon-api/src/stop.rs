@@ -27,7 +27,6 @@ impl StopCheck {
 pub enum StopRisk {
     /// I/O to placement groups would stop.
     Pool {
-        /// Name of the pool.
         pool: String,
         /// Number of affected placement groups.
         pgs: u64,
@@ -115,7 +114,6 @@ pub struct StopLease {
 
 /// A request about the [`StopLease`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are those of the lease and of a task")]
 pub enum LeaseCommand {
     /// Takes the lease. Fails with `BUSY` while another job has it.
     Take {

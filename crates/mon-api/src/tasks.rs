@@ -51,7 +51,6 @@ pub enum Work {
     RemoveOsd(OsdId),
     /// Does something to a VM that runs there.
     ActOnVm {
-        /// Name of the VM.
         vm: VmName,
         /// What to do.
         action: VmAction,
@@ -60,7 +59,6 @@ pub enum Work {
     RestartNode(HostName),
     /// Replaces the disk of an OSD, with tasks of their own.
     ReplaceOsd {
-        /// The OSD.
         osd: OsdId,
         /// The new disk. Without it, the work ends when the old one may be taken out.
         disk: Option<NewDisk>,
@@ -148,7 +146,6 @@ pub enum VmAction {
 /// The disk of a new OSD.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum NewDisk {
-    /// A new file.
     File {
         /// Size of the file.
         size_bytes: u64,
@@ -398,7 +395,6 @@ pub struct Progress {
 pub enum Output {
     /// Nothing that has a name.
     Nothing,
-    /// An OSD.
     Osd(OsdId),
     /// What it has done, for people.
     Note(String),
@@ -417,7 +413,6 @@ pub enum Outcome {
     Expired,
 }
 
-/// The state of a task.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TaskState {
     /// The machine has not claimed it yet.
@@ -431,7 +426,6 @@ pub enum TaskState {
         /// How far it is.
         progress: Progress,
     },
-    /// It has ended.
     Ended {
         /// Time of the end.
         at: Timestamp,

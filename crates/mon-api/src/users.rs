@@ -83,11 +83,8 @@ pub struct UserMap {
     pub version: u64,
     /// Signs the tickets of those who have signed in. The first process that checks passwords draws it.
     pub ticket_key: Option<Secret>,
-    /// Users by name.
     pub users: SharedMap<String, User>,
-    /// Groups by name.
     pub groups: SharedMap<String, Group>,
-    /// Tokens by name.
     pub tokens: SharedMap<String, Token>,
 }
 
@@ -120,7 +117,6 @@ impl UserMap {
 pub enum UserCommand {
     /// Adds a user.
     Create {
-        /// Name of the user.
         name: String,
         /// Hash of the password.
         password: Secret,
@@ -131,7 +127,6 @@ pub enum UserCommand {
     },
     /// Replaces the roles or the groups of a user.
     Set {
-        /// Name of the user.
         name: String,
         /// New roles. `None` keeps those that they have.
         grants: Option<Vec<Grant>>,
@@ -140,21 +135,14 @@ pub enum UserCommand {
     },
     /// Replaces a password, and ends all sessions of the user.
     SetPassword {
-        /// Name of the user.
         name: String,
         /// Hash of the new password.
         password: Secret,
     },
     /// Ends all sessions of a user.
-    SignOut {
-        /// Name of the user.
-        name: String,
-    },
+    SignOut { name: String },
     /// Removes a user, and ends all their sessions.
-    Remove {
-        /// Name of the user.
-        name: String,
-    },
+    Remove { name: String },
     /// Adds a group, or replaces its roles.
     SetGroup {
         /// Name of the group.
@@ -178,7 +166,6 @@ pub enum UserCommand {
         /// Time from which on it is refused.
         expires: Option<Timestamp>,
     },
-    /// Removes a token.
     RemoveToken {
         /// Name of the token.
         name: String,

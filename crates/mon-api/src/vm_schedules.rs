@@ -70,7 +70,6 @@ impl NfsExport {
 /// Identifies a job that backs up many VMs, also those that are created later.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct BackupJob {
-    /// Name of the backup target.
     pub target: String,
     /// The tag of its VMs; `None` for all VMs.
     pub tag: Option<String>,
@@ -102,12 +101,10 @@ pub struct BackupState {
 /// Checks the name of a backup target, which may become part of a path.
 pub fn parse_target_name(name: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    match (1..=64).contains(&name.len()) && name.chars().all(is_plain) && !name.starts_with('-') {
-        true => Ok(name.to_owned()),
-        false => {
-            Err("a backup target's name has 1 to 64 letters, digits, '-' and '_', and no '-' first"
-                .to_owned())
-        }
+    if (1..=64).contains(&name.len()) && name.chars().all(is_plain) && !name.starts_with('-') {
+        Ok(name.to_owned())
+    } else {
+        Err("a backup target's name has 1 to 64 letters, digits, '-' and '_', and no '-' first".to_owned())
     }
 }
 
@@ -115,7 +112,6 @@ pub fn parse_target_name(name: &str) -> Result<String, String> {
 /// each job that covers it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct VmJob {
-    /// Name of the VM.
     pub vm: VmName,
     /// Name of the backup target; `None` for snapshots.
     pub backup: Option<String>,

@@ -34,7 +34,6 @@ pub struct VmMap {
 pub struct Running {
     /// The incarnation that runs it.
     pub incarnation: Incarnation,
-    /// Its hardware.
     pub hardware: Hardware,
     /// Why a live change has failed. Its process tries again.
     pub note: Option<Note>,
@@ -45,7 +44,6 @@ pub struct Running {
 /// A disk whose copy in another pool is complete. If its VM is stopped, it may be any other image of that.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MovedDisk {
-    /// Its VM.
     pub vm: VmName,
     /// The VM's newest incarnation when the copy began. A later one may have written to the disk.
     pub incarnation: Incarnation,
@@ -57,7 +55,6 @@ pub struct MovedDisk {
 
 /// What a list of VMs shows of the hardware that one has now.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are those of `Hardware`")]
 pub struct VmOutline {
     pub name: VmName,
     pub uuid: u128,
@@ -101,7 +98,6 @@ impl VmOutline {
 pub enum VmCommand {
     /// Adds a VM. It is stopped.
     Create {
-        /// Name of the VM.
         vm: VmName,
         /// What it is made of.
         hardware: Box<Hardware>,
@@ -110,7 +106,6 @@ pub enum VmCommand {
     },
     /// Changes a VM. Its process applies what it can; the rest counts from its next start on.
     Set {
-        /// Name of the VM.
         vm: VmName,
         /// What it is made of.
         hardware: Box<Hardware>,
@@ -139,7 +134,6 @@ pub enum VmCommand {
 /// A change to those fields of a VM that differ between `before` and `after`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VmPatch {
-    /// Name of the VM.
     pub vm: VmName,
     /// The VM as the sender has read it.
     pub before: (Hardware, Spec),
@@ -164,7 +158,6 @@ impl Dangling {
 /// What the active mgr has found in a pool. It replaces what it found there before.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ImageCheck {
-    /// The pool.
     pub pool: PoolId,
     /// Its missing images and its orphans.
     pub found: Dangling,

@@ -38,7 +38,6 @@ pub enum ConsoleError {
     /// The VM is on no machine.
     #[error("VM {vm} is {}: `cairn vm start {vm}` starts it", .phase.in_words())]
     NotRunning {
-        /// The VM.
         vm: VmName,
         /// Its state.
         phase: Phase,
@@ -46,7 +45,6 @@ pub enum ConsoleError {
     /// The mgr of its machine cannot be reached, or has no such console.
     #[error("{node} does not show VM {vm}: {why}")]
     NotShown {
-        /// The VM.
         vm: VmName,
         /// Its machine.
         node: HostName,

@@ -102,7 +102,6 @@ pub enum Update {
     OsdMaps(MapBatch),
     /// A new monitor map.
     MonMap(MonMap),
-    /// A new mgr map.
     MgrMap(MgrMap),
     /// New settings for this process.
     Config {

@@ -1,7 +1,6 @@
 //! Measures the leader's work for 256 simultaneous requests during a large failure.
 
 // `criterion_group!` generates a public function without documentation.
-#![allow(missing_docs)]
 
 #[path = "../tests/fixture/large.rs"]
 mod fixture;

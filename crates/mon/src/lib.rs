@@ -10,8 +10,11 @@
 //! Clients and daemons need only `cairn-mon-api`, which defines the requests and maps, and
 //! `cairn-mon-client`, which keeps a session. `docs/internals/monitors.md` describes how the parts work together.
 
+mod canary;
 mod ceph;
 pub mod daemon;
 pub mod message;
 pub mod monitor;
 pub mod service;
+
+pub use canary::Canary;

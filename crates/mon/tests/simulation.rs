@@ -1,6 +1,5 @@
 //! Simulation of three and five monitors with message loss, delay, reordering and duplication, network
-//! partitions and power failures, generated from a seed. `CAIRN_MON_SEEDS=N` runs more seeds,
-//! `CAIRN_MON_SEED=N` a single one.
+//! partitions and power failures, generated from a seed.
 
 #[path = "simulation/hostile.rs"]
 mod hostile;
@@ -24,15 +23,8 @@ use std::collections::BTreeSet;
 const STORM: Weather =
     Weather { loss_permille: 60, dup_permille: 60, slow_permille: 100, slow_us: 400 * MS, flush_us: 8 * MS };
 
-fn env(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
-}
-
 fn seeds(default: u64) -> Vec<u64> {
-    match env("CAIRN_MON_SEED") {
-        Some(seed) => vec![seed],
-        None => (1..=env("CAIRN_MON_SEEDS").unwrap_or(default)).collect(),
-    }
+    cairn_core::kit::seeds::range(1..default + 1).collect()
 }
 
 fn once(tid: u64, born: u64) -> Option<Once> {

@@ -104,7 +104,6 @@ pub enum ConnectError {
     Retired {
         /// Address of the peer.
         addr: SocketAddr,
-        /// Its version.
         version: String,
     },
     /// The TLS or QUIC handshake failed: the listener is not cairn, or uses the other carrier.
@@ -244,7 +243,6 @@ pub enum CloseReason {
     Frame {
         /// Lane on which it arrived.
         lane: Lane,
-        /// Error in the frame.
         error: Arc<FrameError>,
     },
     /// The peer sent a frame that this side does not accept.

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 
 /// The reason why a daemon could not be started, watched or stopped.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages say it")]
 pub enum NodeError {
     #[error(transparent)]
     Conf(#[from] ConfError),

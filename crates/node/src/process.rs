@@ -220,12 +220,11 @@ fn send(name: &EntityName, held: &Held, signal: Signal) -> Result<(), NodeError>
 pub fn start_one(layout: &Layout, name: &EntityName) -> Result<i32, NodeError> {
     release(layout, name)?;
     let by_agent = running(&node_pid_file(layout))?.is_some();
-    let mut started = match by_agent {
-        true => None,
-        false => {
-            let up = running(&up_pid_file(layout))?;
-            Some(Launcher::new(layout.clone(), up.map(|held| held.pid.unsigned_abs()))?.start(name)?)
-        }
+    let mut started = if by_agent {
+        None
+    } else {
+        let up = running(&up_pid_file(layout))?;
+        Some(Launcher::new(layout.clone(), up.map(|held| held.pid.unsigned_abs()))?.start(name)?)
     };
     let own = started.as_ref().map(Process::pid);
     let begun = Instant::now();
@@ -319,9 +318,10 @@ pub fn kill_one(layout: &Layout, name: &EntityName) -> Result<Option<i32>, NodeE
     hold(layout, name)?;
     send(name, &held, Signal::KILL)?;
     let failed = |source| NodeError::Watch { name: name.clone(), pid: held.pid, source };
-    match held.wait(crate::core::KILL_TIMEOUT).map_err(failed)? {
-        true => Ok(Some(held.pid)),
-        false => Err(NodeError::Stuck { name: name.clone() }),
+    if held.wait(crate::core::KILL_TIMEOUT).map_err(failed)? {
+        Ok(Some(held.pid))
+    } else {
+        Err(NodeError::Stuck { name: name.clone() })
     }
 }
 

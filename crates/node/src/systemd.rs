@@ -109,10 +109,7 @@ fn systemctl(arguments: &[&str]) -> Result<String, NodeError> {
     let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;
     let text = |bytes| String::from_utf8_lossy(bytes).trim().replace('\n', " ");
-    match output.status.success() {
-        true => Ok(text(&output.stdout)),
-        false => Err(failed(text(&output.stderr))),
-    }
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(failed(text(&output.stderr))) }
 }
 
 /// Tells systemd the state of this process, as sd_notify(3) does. Without systemd it does nothing.

@@ -57,13 +57,11 @@ pub struct PeerWelcome {
 pub struct GroupMessage {
     /// Number of the message on this link and lane, from 1.
     pub seq: u64,
-    /// Group that the message is for.
     pub pgid: PgId,
     /// Part of the group that the sender has.
     pub from: ShardId,
     /// Part of the group that the message is for.
     pub to: ShardId,
-    /// Message of the group.
     pub message: Message,
 }
 
@@ -205,7 +203,6 @@ pub enum PeerMessageError {
     /// The message came on the wrong lane.
     #[error("{kind} came on the {lane} lane")]
     Lane {
-        /// Kind of the message.
         kind: Kind,
         /// Lane on which it came.
         lane: Lane,

@@ -11,15 +11,12 @@ mod shards;
 
 use cairn_store::device::sim::SplitMix64;
 
-/// Number of inputs, unless `CAIRN_FUZZ_ITERATIONS` is set.
+/// Number of inputs, unless `CAIRN_RUNS` is set.
 const ITERATIONS: u64 = 1_500;
 
 #[test]
 fn whatever_a_client_asks_is_carried_out_by_every_copy_or_refused() {
-    let iterations = match std::env::var("CAIRN_FUZZ_ITERATIONS") {
-        Ok(text) => text.parse().expect("CAIRN_FUZZ_ITERATIONS is a number"),
-        Err(_) => ITERATIONS,
-    };
+    let iterations = cairn_core::kit::seeds::runs(ITERATIONS);
     for seed in 0..iterations {
         let mut rng = SplitMix64::new(seed);
         let input: Vec<u8> = (0..8 + rng.below(120)).map(|_| rng.next_u64() as u8).collect();

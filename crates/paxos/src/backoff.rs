@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cairn_core::Steady;
 
+use crate::Canary;
 use crate::ballot::Ballot;
-use crate::canary_on;
 use crate::message::Message;
 use crate::node::{Node, Role};
 
@@ -32,7 +32,7 @@ pub(crate) struct Backoff {
 
 impl Node {
     pub(crate) fn backoff_factor(&self) -> u32 {
-        if canary_on!(self, NoBackoff) { 1 } else { 1 << self.backoff.late.saturating_sub(1) }
+        if Canary::NoBackoff.is_on() { 1 } else { 1 << self.backoff.late.saturating_sub(1) }
     }
 
     /// The present election timeout. It exceeds [`crate::Timing::election`] while answers are slow.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_types::MonId;
 
+use crate::Canary;
 use crate::ballot::{Ballot, Slot};
-use crate::canary_on;
 use crate::command::Command;
 use crate::effects::Notice;
 use crate::membership::Standing;
@@ -59,7 +59,7 @@ impl Node {
     /// Checks whether a leader is active, which is a reason to reject a pre-vote.
     fn hears_leader(&self) -> bool {
         match &self.role {
-            _ if canary_on!(self, LeaseNotWaitedOut) => false,
+            _ if Canary::LeaseNotWaitedOut.is_on() => false,
             Role::Leader(_) => true,
             _ => self.following.is_some() && self.now.since(self.heard_at) < self.timing.election,
         }
@@ -137,7 +137,7 @@ impl Node {
         let Role::PreVoting(voting) = &self.role else { return };
         let Some(config) = self.ledger.configs.at(self.state.decided.next()) else { return };
         let granted = config.members.intersection(&voting.granted).count();
-        let behind = voting.furthest > self.state.decided && !canary_on!(self, PromiseSpeaksForDecided);
+        let behind = voting.furthest > self.state.decided && !Canary::PromiseSpeaksForDecided.is_on();
         if granted >= config.majority() && !behind {
             self.campaign();
         }
@@ -204,7 +204,7 @@ impl Node {
             // Give the candidate time to win before this monitor campaigns itself.
             self.wait_for_leader();
         }
-        let accepted: Vec<Accepted> = if canary_on!(self, PromiseWithoutAccepted) {
+        let accepted: Vec<Accepted> = if Canary::PromiseWithoutAccepted.is_on() {
             Vec::new()
         } else {
             self.state
@@ -234,8 +234,8 @@ impl Node {
         accepted: Vec<Accepted>,
     ) {
         let own_decided = self.state.decided;
-        let lowest_wins = canary_on!(self, LowestBallotWins);
-        let speaks_for_all = canary_on!(self, PromiseSpeaksForDecided);
+        let lowest_wins = Canary::LowestBallotWins.is_on();
+        let speaks_for_all = Canary::PromiseSpeaksForDecided.is_on();
         let (promises, recovered, first_open) = match &mut self.role {
             Role::Candidate(campaign) if campaign.ballot == ballot => {
                 (&mut campaign.promises, &mut campaign.recovered, own_decided.next())
@@ -308,7 +308,7 @@ impl Node {
         }
         let leads = matches!(self.role, Role::Leader(_));
         if promised > ballot && leads {
-            if canary_on!(self, NeverPrepareAgain) {
+            if Canary::NeverPrepareAgain.is_on() {
                 return;
             }
             if lessee.is_some() {

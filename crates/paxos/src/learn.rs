@@ -3,8 +3,8 @@
 use cairn_core::Steady;
 use cairn_types::MonId;
 
+use crate::Canary;
 use crate::ballot::Slot;
-use crate::canary_on;
 use crate::effects::Poison;
 use crate::limits::{LEARN_BYTES_MAX, LEARN_ENTRIES_MAX};
 use crate::membership::Standing;
@@ -87,7 +87,7 @@ impl Node {
             // A newer ballot decided a slot in which this leader may have proposed another value. If it kept
             // leading, it would tell followers that the value they hold from its ballot is decided.
             let newer = matches!(&self.role, Role::Leader(lead) if lead.ballot < entry.ballot);
-            if newer && !canary_on!(self, LeadPastNewerDecision) {
+            if newer && !Canary::LeadPastNewerDecision.is_on() {
                 self.step_down(None);
                 self.wait_for_leader();
             }

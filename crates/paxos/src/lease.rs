@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use cairn_core::Steady;
 use cairn_types::MonId;
 
+use crate::Canary;
 use crate::ballot::Ballot;
-use crate::canary_on;
 use crate::node::{Node, Role};
 
 /// The leases this monitor has granted, timed by its own clock.
@@ -55,7 +55,7 @@ impl Grants {
 impl Node {
     /// Checks whether a valid lease forbids helping `candidate`.
     pub(crate) fn lease_forbids(&self, candidate: MonId) -> bool {
-        !canary_on!(self, LeaseNotWaitedOut) && self.grants.forbids(self.now, candidate)
+        !Canary::LeaseNotWaitedOut.is_on() && self.grants.forbids(self.now, candidate)
     }
 
     /// The time, by this monitor's clock, until which it may answer reads from its own state without asking
@@ -68,18 +68,17 @@ impl Node {
         // decided it there: a majority of that slot's voters promised to this leader and reported what they
         // had accepted, and all of that is decided. A later ballot needs a majority, which includes at least
         // one voter whose lease is counted here.
-        if self.state.decided < lead.recovered_upto && !canary_on!(self, ReadBeforeRecovery) {
+        if self.state.decided < lead.recovered_upto && !Canary::ReadBeforeRecovery.is_on() {
             return None;
         }
         if !self.may_propose_at(lead, next) {
             return None;
         }
-        if canary_on!(self, ReadWithoutLease) {
+        if Canary::ReadWithoutLease.is_on() {
             return Some(Steady(u64::MAX));
         }
         let heard = self.ledger.configs.at(next)?.reached_by_majority(|mon| lead.heard.get(&mon).copied())?;
-        let lease =
-            if canary_on!(self, DriftIgnored) { self.timing.lease } else { self.timing.leader_lease() };
+        let lease = if Canary::DriftIgnored.is_on() { self.timing.lease } else { self.timing.leader_lease() };
         Some(heard + lease)
     }
 

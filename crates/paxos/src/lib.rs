@@ -4,8 +4,8 @@
 //! randomness or runtime.
 //!
 //! A [`Node`] is one monitor's replica of the log. A driver passes it [`Event`]s with the current time and
-//! carries out the resulting [`Effects`] in the order they define. `docs/internals/paxos.md` describes the messages,
-//! the invariants, the timers and the driver's duties.
+//! carries out the resulting [`Effects`] in the order they define. `docs/internals/paxos.md` describes the
+//! invariants and the driver's duties.
 //!
 //! | behaviour | module |
 //! |---|---|
@@ -23,7 +23,6 @@
 
 mod backoff;
 mod ballot;
-#[cfg(any(test, feature = "canary"))]
 mod canary;
 mod catchup;
 mod command;
@@ -41,26 +40,9 @@ mod replicate;
 mod state;
 mod timers;
 
-/// Checks whether a deliberate bug is switched on. Outside tests this is `false` and compiles to nothing.
-macro_rules! canary_on {
-    ($node:expr, $name:ident) => {{
-        #[cfg(any(test, feature = "canary"))]
-        {
-            $node.canary == Some(crate::canary::Canary::$name)
-        }
-        #[cfg(not(any(test, feature = "canary")))]
-        {
-            let _ = &$node;
-            false
-        }
-    }};
-}
-pub(crate) use canary_on;
-
 pub use ballot::{Ballot, Slot};
 pub use cairn_core::Steady;
 pub use cairn_types::MonId;
-#[cfg(any(test, feature = "canary"))]
 pub use canary::Canary;
 pub use command::{Change, Command, Payload, Proposal, ProposalId, Request};
 pub use effects::{Apply, Effects, Event, Notice, Outcome, Poison, Refused, Send};

@@ -9,7 +9,7 @@ use crate::ballot::{Ballot, Slot};
 use crate::command::{Command, Payload, Proposal, ProposalId};
 use crate::state::{Accepted, Ledger};
 
-/// A message between two monitors. `docs/internals/paxos.md` lists who sends each message and when.
+/// A message between two monitors.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Message {
     /// Asks whether the receiver would promise to the sender. Changes nothing at the receiver.

@@ -6,11 +6,9 @@ use std::mem;
 use cairn_core::Steady;
 use cairn_types::MonId;
 
+use crate::Canary;
 use crate::backoff::Backoff;
 use crate::ballot::{Ballot, Slot};
-#[cfg(any(test, feature = "canary"))]
-use crate::canary::Canary;
-use crate::canary_on;
 use crate::catchup::{Incoming, Outgoing};
 use crate::effects::{Apply, Effects, Event, Notice, Outcome, Poison, Send};
 use crate::election::{Campaign, PreVoting};
@@ -91,8 +89,6 @@ pub struct Node {
     pub(crate) fx: Effects,
     pub(crate) poison: Option<Poison>,
     retired: bool,
-    #[cfg(any(test, feature = "canary"))]
-    pub(crate) canary: Option<Canary>,
 }
 
 impl Node {
@@ -145,8 +141,6 @@ impl Node {
             fx: Effects::default(),
             poison: None,
             retired: false,
-            #[cfg(any(test, feature = "canary"))]
-            canary: None,
         };
         while node.ledger.slot < decided {
             let slot = node.ledger.slot.next();
@@ -164,24 +158,17 @@ impl Node {
             node.election_at = boot_until.max(now);
         }
         node.notice_retirement();
+        if Canary::LeaseForgottenAtBoot.is_on() {
+            node.grants = Grants::default();
+        }
+        if Canary::ForgetPromise.is_on() {
+            node.state.promised = Ballot::default();
+        }
         Ok(node)
-    }
-
-    /// Switches a deliberate bug on or off.
-    #[cfg(any(test, feature = "canary"))]
-    pub fn set_canary(&mut self, canary: Option<Canary>) {
-        self.canary = canary;
-        if canary_on!(self, LeaseForgottenAtBoot) {
-            self.grants = Grants::default();
-        }
-        if canary_on!(self, ForgetPromise) {
-            self.state.promised = Ballot::default();
-        }
     }
 
     /// Restarts the batch numbers at 0 once all batches are durable, so that a model checker recognises
     /// states that differ in nothing else.
-    #[cfg(any(test, feature = "canary"))]
     pub fn renumber_batches(&mut self) {
         if self.own_votes.is_empty() {
             self.batch = 0;
@@ -447,7 +434,7 @@ impl Node {
             return;
         };
         let id = accepted.command.id();
-        let applied = self.ledger.advance(&accepted.command, canary_on!(self, ApplyTwice));
+        let applied = self.ledger.advance(&accepted.command, Canary::ApplyTwice.is_on());
         self.record(Record::Decide(slot));
         if let Some(id) = id {
             let outcome = match &applied {
@@ -502,7 +489,7 @@ impl Node {
 
     /// Drops entries up to `upto`. Undecided entries stay.
     fn on_trim(&mut self, upto: Slot) {
-        if canary_on!(self, TrimTooFar) {
+        if Canary::TrimTooFar.is_on() {
             // Drops accepted entries that its peers may still need to decide them.
             self.state.accepted.split_off(&self.state.decided.next());
         }

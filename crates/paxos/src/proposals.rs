@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use cairn_core::Steady;
 use cairn_types::MonId;
 
+use crate::Canary;
 use crate::ballot::Slot;
-use crate::canary_on;
 use crate::command::{Proposal, ProposalId, Request};
 use crate::effects::{Outcome, Refused};
 use crate::limits::{
@@ -91,7 +91,7 @@ impl Node {
             return;
         }
         let proposal = Proposal { id, born, request };
-        if canary_on!(self, DropProposals) {
+        if Canary::DropProposals.is_on() {
             self.submit(proposal);
             return;
         }

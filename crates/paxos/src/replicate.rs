@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use cairn_core::Steady;
 use cairn_types::MonId;
 
+use crate::Canary;
 use crate::ballot::{Ballot, Slot};
-use crate::canary_on;
 use crate::command::{Command, Proposal, ProposalId};
 use crate::effects::{Notice, Poison};
 use crate::election::Campaign;
@@ -49,7 +49,6 @@ pub(crate) struct Leadership {
 pub(crate) struct Open {
     pub(crate) voters: BTreeSet<MonId>,
     /// Number of replies, for the canary that counts them instead of members.
-    #[cfg(any(test, feature = "canary"))]
     pub(crate) answers: usize,
     sent_at: Steady,
 }
@@ -75,7 +74,7 @@ impl Node {
         let decided = self.state.decided;
         campaign.recovered = campaign.recovered.split_off(&decided.next());
         let recovered_upto = campaign.recovered.keys().next_back().copied().unwrap_or_default();
-        if canary_on!(self, IgnoreRecovered) {
+        if Canary::IgnoreRecovered.is_on() {
             campaign.recovered.clear();
         }
         let ballot = campaign.ballot;
@@ -133,12 +132,7 @@ impl Node {
                 return;
             };
             lead.next_slot = slot.next();
-            let open = Open {
-                voters: BTreeSet::new(),
-                #[cfg(any(test, feature = "canary"))]
-                answers: 0,
-                sent_at: self.now,
-            };
+            let open = Open { voters: BTreeSet::new(), answers: 0, sent_at: self.now };
             lead.open.insert(slot, open);
             let ballot = lead.ballot;
             self.record(Record::Accept(Accepted { slot, ballot, command }));
@@ -236,7 +230,7 @@ impl Node {
         if ballot.leader != from {
             return;
         }
-        if ballot < self.state.promised && !canary_on!(self, AcceptOldBallot) {
+        if ballot < self.state.promised && !Canary::AcceptOldBallot.is_on() {
             let promised = self.state.promised;
             let lessee = self.grants.lessee(self.now, from);
             self.early(from, Message::Reject { ballot, promised, lessee });
@@ -272,7 +266,7 @@ impl Node {
         }
         self.decide_by_leader(ballot, decided);
         let reply = Message::Accepted { ballot, stamp, decided: self.state.decided, slots };
-        if canary_on!(self, AckBeforePersist) {
+        if Canary::AckBeforePersist.is_on() {
             self.early(from, reply);
         } else {
             self.after(from, reply);
@@ -291,7 +285,7 @@ impl Node {
         while self.state.decided < decided {
             let next = self.state.decided.next();
             let Some(held) = self.state.accepted.get(&next) else { break };
-            if held.ballot != ballot && !canary_on!(self, DecideByIndex) {
+            if held.ballot != ballot && !Canary::DecideByIndex.is_on() {
                 break;
             }
             self.decide_next();
@@ -314,8 +308,7 @@ impl Node {
         if lead.ballot != ballot || stamp > self.now {
             return;
         }
-        #[cfg(any(test, feature = "canary"))]
-        let stamp = if self.canary == Some(crate::Canary::LeaseFromArrival) { self.now } else { stamp };
+        let stamp = if Canary::LeaseFromArrival.is_on() { self.now } else { stamp };
         let heard = lead.heard.entry(from).or_default();
         *heard = stamp.max(*heard);
         self.count_votes(from, ballot, slots);
@@ -332,10 +325,7 @@ impl Node {
         for slot in slots {
             if let Some(open) = lead.open.get_mut(slot) {
                 open.voters.insert(from);
-                #[cfg(any(test, feature = "canary"))]
-                {
-                    open.answers += 1;
-                }
+                open.answers += 1;
             }
         }
         self.tally();
@@ -349,14 +339,12 @@ impl Node {
             let Role::Leader(lead) = &self.role else { break };
             let Some(open) = lead.open.get(&next) else { break };
             let mut config = self.ledger.configs.at(next);
-            if canary_on!(self, NewestMembershipCounts) {
+            if Canary::NewestMembershipCounts.is_on() {
                 config = self.ledger.configs.newest().map(|(_, newest)| newest);
             }
             let Some(config) = config else { break };
-            #[cfg_attr(not(any(test, feature = "canary")), allow(unused_mut))]
             let mut count = config.members.intersection(&open.voters).count();
-            #[cfg(any(test, feature = "canary"))]
-            if self.canary == Some(crate::Canary::CountMemberTwice) {
+            if Canary::CountMemberTwice.is_on() {
                 count = open.answers;
             }
             if count < config.majority() {

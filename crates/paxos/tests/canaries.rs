@@ -31,7 +31,9 @@ fn the_simulation_finds_every_canary() {
     // suppressed.
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for canary in Canary::ALL {
+    // These two need a story of their own, in `slow` and `scenarios`.
+    let scripted = [Canary::NoBackoff, Canary::LeadPastNewerDecision];
+    for &canary in Canary::ALL.iter().filter(|canary| !scripted.contains(canary)) {
         let first = first_seed(canary);
         let found = (first..=SEEDS).chain(1..first).find_map(|seed| {
             let run = catch_unwind(AssertUnwindSafe(|| crate::plan::run(seed, Some(canary), false).failure));

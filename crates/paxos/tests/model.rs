@@ -58,10 +58,8 @@ const MONS: u32 = 3;
 
 impl Small {
     fn restore(&self, at: usize, disk: &DurableState, now: Steady) -> Node {
-        let mut node = Node::restore(MonId(at as u32 + 1), timing(), disk.clone(), disk.base.slot, 0, now)
-            .expect("a state the node made");
-        node.set_canary(self.canary);
-        node
+        Node::restore(MonId(at as u32 + 1), timing(), disk.clone(), disk.base.slot, 0, now)
+            .expect("a state the node made")
     }
 
     /// Carries out the effects of node `at`. Pre-vote messages are delivered immediately.
@@ -173,6 +171,8 @@ impl Model for Small {
     }
 
     fn next_state(&self, last: &Cluster, action: Action) -> Option<Cluster> {
+        // The checker has threads of its own.
+        Canary::set(self.canary);
         let mut state = last.clone();
         let at = match action {
             Action::Deliver(index) | Action::DeliverAndKeep(index) => {

@@ -454,10 +454,8 @@ fn changes_that_cannot_be_made_are_answered() {
 fn by_hand(id: MonId, founders: u32, canary: Option<Canary>) -> Node {
     let founders = (1..=founders).map(MonId).collect();
     let state = DurableState::bootstrap(founders, Params::default()).expect("founders");
-    let mut node =
-        Node::restore(id, Timing::default(), state, Slot::ZERO, 1, Steady(0)).expect("a new state");
-    node.set_canary(canary);
-    node
+    Canary::set(canary);
+    Node::restore(id, Timing::default(), state, Slot::ZERO, 1, Steady(0)).expect("a new state")
 }
 
 fn tell(node: &mut Node, now: Steady, from: MonId, message: Message) -> Effects {

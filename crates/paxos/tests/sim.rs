@@ -1,7 +1,7 @@
-//! Random clusters under random faults. A failure prints its seed. `CAIRN_PAXOS_SEED=N` runs one seed with
-//! its trace, `CAIRN_PAXOS_SEEDS=N` sets the number of seeds, and `CAIRN_PAXOS_FIRST=N` sets the first one.
+//! Random clusters under random faults. A failure prints its seed.
 
 use crate::plan::run;
+use cairn_core::kit::seeds;
 
 /// Seeds per test run. Each covers about 6 s of virtual time with faults and takes a few milliseconds.
 const SEEDS: u64 = 500;
@@ -10,25 +10,18 @@ const SEEDS: u64 = 500;
 /// reproduce it. Each bug therefore has its own scenario as well.
 const FOUND_BUGS: [u64; 1] = [132_873];
 
-fn number(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
-}
-
 #[test]
 fn random_faults_break_nothing() {
-    let one = number("CAIRN_PAXOS_SEED");
-    let first = one.or(number("CAIRN_PAXOS_FIRST")).unwrap_or(1);
-    let count = if one.is_some() { 1 } else { number("CAIRN_PAXOS_SEEDS").unwrap_or(SEEDS) };
+    let (first, count) = (seeds::first(1), seeds::runs(SEEDS));
     let (mut steps, mut slots, mut reads, mut virtual_us) = (0, 0, 0, 0);
-    let regressions: &[u64] = if one.is_some() { &[] } else { &FOUND_BUGS };
+    let regressions: &[u64] = if seeds::is_replay() { &[] } else { &FOUND_BUGS };
     for seed in (first..first + count).chain(regressions.iter().copied()) {
-        let world = run(seed, None, one.is_some());
+        let world = run(seed, None, seeds::is_traced());
         if let Some(trace) = &world.trace {
             eprintln!("{}", trace.join("\n"));
         }
         if let Some(failure) = &world.failure {
-            panic!("seed {seed}: {failure}\nsee it with CAIRN_PAXOS_SEED={seed}");
+            panic!("seed {seed}: {failure}\nsee it with CAIRN_SEED={seed} CAIRN_TRACE=1");
         }
         steps += world.steps;
         slots += world.check.last().0;

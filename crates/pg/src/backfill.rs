@@ -18,7 +18,7 @@
 //! An object that no copy has does not hold up the others: the target records it as missing, too. So it does
 //! with an object whose recovery waits for space on another copy.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::event::{SlotKind, SlotPriority};
 use crate::message::Body;
 use crate::missing::MissingItem;
@@ -41,7 +41,6 @@ struct Page {
 }
 
 impl Page {
-    /// Objects up to a position.
     fn up_to(&self, end: &Position) -> BTreeMap<ObjectKey, Version> {
         self.objects.iter().filter(|(object, _)| end.covers(object)).cloned().collect()
     }
@@ -401,7 +400,7 @@ impl Pg {
             theirs.keys().filter(|object| !mine.contains_key(object)).cloned().collect();
         let mut push: Vec<(ObjectKey, Version)> =
             mine.into_iter().filter(|(object, version)| theirs.get(object) != Some(version)).collect();
-        if self.config.canary(Bug::LeaveClonesOut) {
+        if Canary::LeaveClonesOut.is_on() {
             push.retain(|(object, _)| object.snap == SnapId::HEAD);
         }
 

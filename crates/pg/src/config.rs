@@ -54,9 +54,6 @@ pub struct Config {
     /// Time until a copy without space is asked again, milliseconds. Space comes from deletions and from
     /// operators, which takes longer. A copy that has space again is idle for at most this long.
     pub slot_retry_ms: u64,
-    /// Deliberate bug for tests. Ignored without the feature `canaries`.
-    #[cfg(feature = "canaries")]
-    pub canary: Option<Canary>,
 }
 
 impl Default for Config {
@@ -82,8 +79,6 @@ impl Default for Config {
             monitor_retry_ms: 1_000,
             slot_repeat_ms: 5_000,
             slot_retry_ms: 10_000,
-            #[cfg(feature = "canaries")]
-            canary: None,
         }
     }
 }
@@ -94,132 +89,4 @@ impl Config {
     pub(crate) fn lease_bound_ms(&self) -> u64 {
         self.lease_ms + self.lease_ms * self.clock_drift_permille / 1_000 + 1
     }
-
-    /// Returns whether this deliberate bug is enabled.
-    #[cfg(feature = "canaries")]
-    pub fn canary(&self, canary: Canary) -> bool {
-        self.canary == Some(canary)
-            || self.canary == Some(Canary::KeepForgottenLink)
-                && matches!(canary, Canary::ForgetEarlyLink | Canary::KeepStalledLink)
-    }
-
-    /// Returns false: there are no deliberate bugs without the feature `canaries`.
-    #[cfg(not(feature = "canaries"))]
-    pub fn canary(&self, _: Canary) -> bool {
-        false
-    }
-}
-
-/// Deliberate bugs, for tests which prove that the simulation finds them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Canary {
-    /// Past intervals never count as having accepted writes.
-    ForgetUpThru,
-    /// A write is answered while one replica has not made it durable.
-    AckWithOneReplicaNotDurable,
-    /// Reads are answered without a lease.
-    ReadWithoutLease,
-    /// Divergent changes are kept when a log is taken over.
-    SkipDivergentRollback,
-    /// Resent requests are not looked up in the log.
-    ApplyResendTwice,
-    /// Requests are forgotten together with their log entries.
-    ForgetTrimmedRequests,
-    /// Objects are not added to the missing set when a log is taken over.
-    ForgetMissingObject,
-    /// The log is trimmed to a few entries, even if copies need more.
-    TrimLogTooFar,
-    /// A replica answers before its store does.
-    AckBeforePersist,
-    /// Activation does not wait for `up_thru`.
-    ActivateWithoutUpThru,
-    /// A new primary does not wait until the leases of others have expired.
-    IgnorePriorLease,
-    /// The oldest log of the newest activation becomes authoritative, regardless of commits and longer logs.
-    TakeOldestLog,
-    /// A log may become authoritative although it ends before what is known to be committed.
-    IgnoreCommittedTo,
-    /// The request ids are lost when rolled-back changes are applied again.
-    ForgetRedoneRequests,
-    /// Reads are served from an object although a copy may still apply a rolled-back change of it again.
-    ReadWhatMayBeRedone,
-    /// Requests are forgotten although a resend of them waits.
-    ForgetWaitingResends,
-    /// Pieces of an object stay beside it when it is written as a whole.
-    KeepOldPieces,
-    /// An object is read as soon as it is pulled, before it is durable.
-    ReadBeforeDurable,
-    /// A scrub leaves damaged copies as they are.
-    LeaveDamagedCopies,
-    /// A part of an object counts as lost if one copy has lost it, although others have it.
-    GiveUpReadableParts,
-    /// A backfill sends objects without their clones.
-    LeaveClonesOut,
-    /// A primary deletes the clones of a snapshot that its map still has. The OSD does it.
-    TrimAheadOfMap,
-    /// A primary admits discards and other small changes without space for them. The OSD does it.
-    DiscardsAreFree,
-    /// A replica that misses an object is sent its deletion like any other change.
-    KeepDeletedMissing,
-    /// A delta is stored without a check of its bases.
-    TrustBases,
-    /// A clone that outlives one of its snapshots leaves the clone index. The OSD does it.
-    ForgetKeptClones,
-    /// Only the primary of the interval knows that data is lost.
-    ForgetLostData,
-    /// A split makes no children, so they are created like the groups of a new pool.
-    ChildStartsEmpty,
-    /// The same, but only for a copy that is not active.
-    StrayDoesNotSplit,
-    /// A parent keeps the objects of its children, and removes them with its own.
-    ParentKeepsObjects,
-    /// A child knows no interval before the split. The OSD does a part of it.
-    ChildLacksPast,
-    /// A group whose disks are all lost serves at once, without their data.
-    ServeWithoutLostData,
-    /// A child does not know the read leases of its parent.
-    ChildLacksLeases,
-    /// A child misses no object.
-    ChildLacksMissing,
-    /// A child does not know the requests that its parent has carried out.
-    ChildLacksRequests,
-    /// A Ceph client gets the codes that ask a native one to try again. The OSD does it.
-    PassOnTryAgain,
-    /// Writes of a Ceph client overtake one that has to be tried again. The OSD does it.
-    OvertakeRefusedWrite,
-    /// Requests of a Ceph client are dropped in each new interval, although it resends only to a new primary. The OSD
-    /// does it.
-    DropInEachInterval,
-    /// A patch has only the last change that its receiver has missed.
-    PatchLastChangeOnly,
-    /// A replica answers reads after its lease has expired.
-    ReplicaOutlivesLease,
-    /// A replica answers reads with changes that are not durable on all copies.
-    ReplicaReadsUncommitted,
-    /// A replica answers a client that has fenced another before the primary knows of the fence.
-    ReplicaReadsBeforeFence,
-    /// The link of an OSD that is newer than the map is forgotten, and its connection stays open. The OSD does it.
-    ForgetEarlyLink,
-    /// A link keeps its connection although nothing is acknowledged. The OSD does it.
-    KeepStalledLink,
-    /// Both `ForgetEarlyLink` and `KeepStalledLink`, which stops peering for good.
-    KeepForgottenLink,
-    /// Paths to other machines are never probed. The OSD does it.
-    NoPathProbes,
-    /// A write on the fast path leaves the cached state of its object as it was. The OSD does it.
-    StaleHandle,
-    /// Backfills and changes of the acting set wait for a recovery that cannot end.
-    AwaitBlockedRecovery,
-    /// A copy that a scrub has outvoted stays a source of recovery.
-    TrustOutvotedCopy,
-    /// An unfound object is not compared again.
-    SalvageOnce,
-    /// Read errors of devices get no time to pass.
-    GiveUpAtReadError,
-    /// A primary orders a change of a part of a block without knowing that it can read the block.
-    MergeUnchecked,
-    /// An unfound object is deleted in place of its revert.
-    RevertDeletes,
-    /// A revert marks only the last of the missed changes as lost.
-    RevertLastChangeOnly,
 }

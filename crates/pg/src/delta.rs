@@ -3,7 +3,7 @@
 //! The sender does not know what the receiver's store has. So the receiver checks the bases before it stores a delta.
 //! If one is absent, different or damaged, or changes during the check, the object is sent with all its data.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::effect::{Effect, StoreChange};
 use crate::event::ReadToken;
 use crate::message::Body;
@@ -128,7 +128,7 @@ impl Pg {
     pub(crate) fn on_piece(&mut self, from: OsdId, object: ObjectKey, version: Version, piece: Piece) {
         self.recovery.deltas.checks.retain(|_, check| check.from != from || check.object != object);
         // The OSD holds back a message or the answer to a check until the piece fits. An own piece has no message.
-        if (piece.bases.is_empty() && from != self.whoami) || self.config.canary(Bug::TrustBases) {
+        if (piece.bases.is_empty() && from != self.whoami) || Canary::TrustBases.is_on() {
             return self.accept_piece(from, object, version, piece);
         }
         let bases = piece.bases.iter().map(|base| base.of(&object)).collect();

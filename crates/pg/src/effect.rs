@@ -136,9 +136,7 @@ pub struct LogChange {
 pub struct PgTransaction {
     /// Token to return in [`crate::Event::Persisted`].
     pub token: PersistToken,
-    /// Changes of objects.
     pub objects: Vec<StoreChange>,
-    /// Changes of the log.
     pub log: LogChange,
     /// Changes of the requests that are remembered beyond the log.
     pub requests: RequestsChange,
@@ -228,7 +226,6 @@ impl PersistedPg {
     }
 }
 
-/// Request to the monitors.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MonitorRequest {
     /// Record that this OSD is alive in this epoch.

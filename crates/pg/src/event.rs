@@ -63,7 +63,6 @@ pub struct ClientOp {
 /// Change of one object by an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectChange {
-    /// Object that changes.
     pub object: ObjectKey,
     /// Size before the change, bytes; `None` if the object did not exist.
     pub len_before: Option<u64>,
@@ -144,12 +143,10 @@ pub(crate) enum Timer {
 pub enum SlotKind {
     /// Recovery by log.
     Recovery,
-    /// Backfill.
     Backfill,
 }
 
 impl SlotKind {
-    /// All kinds.
     pub const ALL: [SlotKind; 2] = [SlotKind::Recovery, SlotKind::Backfill];
 }
 
@@ -275,7 +272,6 @@ pub enum Event {
     Persisted(PersistToken),
     /// Answer to [`crate::Effect::ReadObject`].
     ObjectRead {
-        /// Token of the read.
         token: ReadToken,
         /// Stored version of the object, and the piece; `None` if the object does not exist or cannot be
         /// read.
@@ -302,12 +298,7 @@ pub enum Event {
         begins: bool,
     },
     /// Answer to [`crate::Effect::ScrubObject`].
-    ObjectScrubbed {
-        /// Token of the read.
-        token: ReadToken,
-        /// State of the copy.
-        copy: CopyState,
-    },
+    ObjectScrubbed { token: ReadToken, copy: CopyState },
     /// All that was preserved only for snapshots removed up to this epoch is deleted.
     SnapsTrimmed(Epoch),
     /// Store a change of the clone index, in order with the group's transactions.

@@ -4,7 +4,7 @@
 //! a few events, and leaves the same state, so that either path can finish what the other has begun. A function that
 //! declines has changed nothing.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::peering::unsettled;
 use crate::{
     Body, ClientOp, Effect, LogEntry, ObjectKey, OnDurable, OpId, OpKind, PersistToken, Pg, State, Version,
@@ -57,7 +57,7 @@ impl Pg {
                     && self.map.as_ref().is_some_and(is_settled)
                     && !self.scrub.has_work()
             }
-            State::ReplicaActive => !self.config.canary(Bug::AckBeforePersist),
+            State::ReplicaActive => !Canary::AckBeforePersist.is_on(),
             _ => false,
         };
         is_at_rest

@@ -10,7 +10,6 @@ use std::sync::Arc;
 /// State of one OSD in a map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OsdState {
-    /// Whether it is up.
     pub up: bool,
     /// Epoch in which it last came up.
     pub up_from: Epoch,
@@ -73,11 +72,8 @@ impl PgMap {
 /// Past interval that may have accepted writes: it was activated and may have acknowledged some.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Interval {
-    /// First epoch.
     pub first: Epoch,
-    /// Last epoch.
     pub last: Epoch,
-    /// Acting set.
     pub acting: OsdSet,
 }
 
@@ -85,7 +81,6 @@ pub struct Interval {
 /// would keep growing for a group that cannot activate while OSDs come and go.
 const INTERVALS_MERGED_ABOVE: usize = 64;
 
-/// Current interval.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CurrentInterval {
     /// First known epoch of the interval.

@@ -2,11 +2,12 @@
 //!
 //! One placement group on one OSD, as a pure state machine.
 //!
-//! It keeps the contract of all cores, [`cairn_core::Core`]. `docs/internals/pg.md` describes the vocabulary, states,
-//! messages, invariants and the duties of a driver.
+//! It keeps the contract of all cores, [`cairn_core::Core`]. `docs/internals/pg.md` describes the vocabulary,
+//! the invariants and the duties of a driver.
 
 mod backfill;
 mod blob;
+mod canary;
 mod config;
 mod delta;
 mod effect;
@@ -47,7 +48,8 @@ mod version;
 pub use blob::Blob;
 pub use cairn_types::ObjectKey;
 pub use cairn_wire::RequestId;
-pub use config::{Canary, Config};
+pub use canary::Canary;
+pub use config::Config;
 pub use delta::{Base, RefusedDelta};
 pub use effect::{
     Effect, IndexChange, LogChange, MonitorRequest, PersistedPg, PgTransaction, Reply, Scrubbed, StoreChange,
@@ -576,9 +578,10 @@ impl Pg {
         // Those that go on waiting are put back first: they keep a copy from being removed.
         let mut due = Vec::new();
         for (from, message) in std::mem::take(&mut self.waiting_for_map) {
-            match self.must_wait(from, &message) {
-                true => self.waiting_for_map.push_back((from, message)),
-                false => due.push((from, message)),
+            if self.must_wait(from, &message) {
+                self.waiting_for_map.push_back((from, message))
+            } else {
+                due.push((from, message))
             }
         }
         due.into_iter().for_each(|(from, message)| self.deliver(from, message));

@@ -281,7 +281,6 @@ impl PgLog {
         }
     }
 
-    /// Entry with this version.
     pub fn get(&self, version: Version) -> Option<&LogEntry> {
         self.entries.get(self.position(version)).filter(|entry| entry.version == version)
     }
@@ -294,7 +293,6 @@ impl PgLog {
             .map_or(self.tail, |entry| entry.version)
     }
 
-    /// Entry of a request.
     pub fn find_request(&self, request: &RequestId) -> Option<&LogEntry> {
         self.get(self.requests.get(request)?)
     }
@@ -315,7 +313,6 @@ impl PgLog {
         self.newest_of(object).map(LogEntry::leaves)
     }
 
-    /// Appends an entry.
     pub fn append(&mut self, entry: LogEntry) {
         assert!(entry.version > self.head, "entry {} after head {}", entry.version, self.head);
         self.head = entry.version;

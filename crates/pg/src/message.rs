@@ -57,7 +57,6 @@ pub struct Activation {
 
 /// Contents of a message.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are described with their message")]
 pub enum Body {
     /// From the primary to any OSD that may have a copy: requests its info.
     QueryInfo,

@@ -2,7 +2,7 @@
 //!
 //! The log tells this until it is trimmed. A copy that still misses the object then keeps a summary.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::log::{EntryKind, EntryNote, LogEntry, Merge};
 use crate::missing::{MissingItem, MissingSet};
 use crate::order::before_all;
@@ -139,7 +139,7 @@ impl Pg {
                 at = self.cloned_version(object, at).filter(|cloned| *cloned < at)?;
                 continue;
             }
-            if self.config.canary(Bug::RevertLastChangeOnly) && at != need {
+            if Canary::RevertLastChangeOnly.is_on() && at != need {
                 missed.len_change += entry.len_change;
             } else {
                 missed.add(entry);

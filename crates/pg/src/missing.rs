@@ -86,7 +86,6 @@ impl MissingSet {
         self.items.get(object)
     }
 
-    /// Returns whether the object is missing.
     pub fn contains(&self, object: &ObjectKey) -> bool {
         self.items.contains_key(object)
     }

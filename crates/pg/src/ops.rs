@@ -1,7 +1,7 @@
 //! Clients' operations: admission, order for each object, and execution. An operation runs when its object is
 //! complete here and, for a write, on every copy.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::effect::{Effect, Reply};
 use crate::event::{ClientOp, OpId, OpKind, Outcome, Timer};
 use crate::message::Body;
@@ -265,7 +265,7 @@ impl Pg {
     }
 
     pub(crate) fn may_read(&self) -> bool {
-        self.leases.is_readable(self.now) || self.config.canary(Bug::ReadWithoutLease)
+        self.leases.is_readable(self.now) || Canary::ReadWithoutLease.is_on()
     }
 
     pub(crate) fn pump_ops(&mut self) {
@@ -359,7 +359,7 @@ impl Pg {
         if self.is_moving(object) && !skips_recovery || self.backfill.blocks(object) {
             return false;
         }
-        if !self.config.canary(Bug::ApplyResendTwice)
+        if !Canary::ApplyResendTwice.is_on()
             && let Some(entry) = self.log.find_request(&request)
         {
             let (version, result) = (entry.version, entry.result.clone());

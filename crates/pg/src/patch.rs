@@ -4,8 +4,8 @@
 //! store to the one that it needs, all other bytes are there already. The piece is then a [delta](crate::delta) whose
 //! base is the receiver's outdated head.
 
+use crate::Canary;
 use crate::Pg;
-use crate::config::Canary as Bug;
 use crate::log::{EntryKind, LogEntry};
 use crate::missing::MissingSet;
 use crate::version::Version;
@@ -91,7 +91,7 @@ impl Pg {
                 return None;
             }
             dirty.push(entry.dirty_with_growth()?);
-            at = if self.config.canary(Bug::PatchLastChangeOnly) { have } else { entry.prior_version };
+            at = if Canary::PatchLastChangeOnly.is_on() { have } else { entry.prior_version };
         }
         Some(Patch { have, dirty: union(dirty) })
     }

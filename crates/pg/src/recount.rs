@@ -18,7 +18,6 @@ pub struct ObjectSize {
 /// All objects from the requested position up to `end`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SizePage {
-    /// The objects.
     pub objects: BTreeMap<ObjectKey, ObjectSize>,
     /// Last position, included.
     pub end: Position,

@@ -4,7 +4,7 @@
 //! All copies of a version have the same content. So an object can come from several copies: if one cannot
 //! read a part, another continues there. Copies that count the object as missing because of damage come last.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::delta::Deltas;
 use crate::effect::{Effect, MonitorRequest};
 use crate::event::{ListRange, ReadToken, SlotKind};
@@ -95,24 +95,38 @@ impl Wanted {
 /// Purpose of a read.
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
-    /// To push the object.
     Push(ObjectKey),
     /// To answer a pull.
-    Pull { to: OsdId, object: ObjectKey, need: Version },
+    Pull {
+        to: OsdId,
+        object: ObjectKey,
+        need: Version,
+    },
     /// To recover the object here from the undamaged parts of its own copy.
-    PullHere { object: ObjectKey, need: Version },
+    PullHere {
+        object: ObjectKey,
+        need: Version,
+    },
     /// To check whether changes that were rolled back here can be applied again.
     Redo(ObjectKey),
     /// To find the objects to scrub.
     Scrub,
     /// To compare the copies of an object for a scrub.
-    ScrubObject { to: OsdId, object: ObjectKey, round: u64 },
+    ScrubObject {
+        to: OsdId,
+        object: ObjectKey,
+        round: u64,
+    },
     /// To find the end of the next step of the backfill.
     BackfillNext,
     /// For the primary's side of the comparison.
     BackfillMine,
     /// For the target's side of the comparison.
-    BackfillScan { to: OsdId, begin: Position, end: Position },
+    BackfillScan {
+        to: OsdId,
+        begin: Position,
+        end: Position,
+    },
 }
 
 impl Recovery {
@@ -586,7 +600,7 @@ impl Pg {
         // Those that could not send this piece may have the next one.
         self.recovery.tried.remove(&object);
         self.backfill.will_change(&object);
-        let is_early = piece.next.is_none() && self.config.canary(Bug::ReadBeforeDurable);
+        let is_early = piece.next.is_none() && Canary::ReadBeforeDurable.is_on();
         let draft = Draft { then: SmallVec::from_iter([then]), ..Draft::default() };
         self.put(object.clone(), version, piece, draft);
         if is_early {
@@ -726,7 +740,7 @@ impl Pg {
             // This may leave the full copy behind. As a stray it keeps its objects until the group is clean.
             return unsettled(map);
         }
-        if self.has_min_size() || self.config.canary(Bug::AwaitBlockedRecovery) {
+        if self.has_min_size() || Canary::AwaitBlockedRecovery.is_on() {
             return None;
         }
         let complete = self.peering.peers.iter().filter(|(_, peer)| peer.last_backfill == Position::Max);

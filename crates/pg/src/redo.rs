@@ -12,7 +12,7 @@
 //! version. Reads also wait while a participating copy remembers rolled-back changes. A copy that missed an
 //! interval that may have served clients abandons them.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::log::{EntryKind, LogEntry};
 use crate::missing::MissingItem;
 use crate::piece::Progress;
@@ -27,7 +27,7 @@ impl Pg {
     pub(crate) fn may_be_redone(&self, object: &ObjectKey) -> bool {
         let mut peers = self.peering.peers.values();
         peers.any(|peer| peer.missing.get(object).is_some_and(MissingItem::may_be_redone))
-            && !self.config.canary(Bug::ReadWhatMayBeRedone)
+            && !Canary::ReadWhatMayBeRedone.is_on()
     }
 
     /// Starts to apply rolled-back changes of an object again, because no copy has the version that the log

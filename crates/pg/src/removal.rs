@@ -4,8 +4,8 @@
 //! replica that misses the object gets the log entry as `Redo`, drops whatever it has of the object, and misses it no
 //! more.
 
+use crate::Canary;
 use crate::Pg;
-use crate::config::Canary as Bug;
 use crate::event::ObjectChange;
 use crate::recovery::Moving;
 use cairn_types::{ObjectKey, OsdId};
@@ -35,6 +35,6 @@ impl Pg {
         self.recovery.deltas.refused.remove(object);
         let peers = self.peering.peers.iter_mut();
         let lacking = peers.filter_map(|(osd, peer)| peer.missing.remove(object).map(|_| *osd)).collect();
-        if self.config.canary(Bug::KeepDeletedMissing) { SmallVec::new() } else { lacking }
+        if Canary::KeepDeletedMissing.is_on() { SmallVec::new() } else { lacking }
     }
 }

@@ -3,7 +3,7 @@
 //! A read waits for what one round trip brings: the lease, and the primary's confirmation. In any other doubt its
 //! client is sent to the primary. Writes never wait for these reads.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::effect::{Effect, Reply, StoreChange};
 use crate::event::{ClientOp, OpId, OpKind, Outcome, PersistToken, Timer};
 use crate::message::Body;
@@ -72,7 +72,7 @@ impl Pg {
 
     fn has_replica_lease(&self) -> bool {
         self.leases.is_readable(self.now)
-            || self.config.canary(Bug::ReplicaOutlivesLease) && self.leases.is_readable(Steady::default())
+            || Canary::ReplicaOutlivesLease.is_on() && self.leases.is_readable(Steady::default())
     }
 
     pub(crate) fn on_replica_read(&mut self, op: ClientOp) {
@@ -112,10 +112,8 @@ impl Pg {
 
     fn try_replica_read(&mut self, op: ClientOp, until: Steady) {
         let newest = self.log.newest_of(&op.object).map_or(Version::ZERO, |entry| entry.version);
-        let is_committed =
-            newest <= self.info.committed_to || self.config.canary(Bug::ReplicaReadsUncommitted);
-        let is_fenced =
-            op.epoch <= self.replica_reads.confirmed || self.config.canary(Bug::ReplicaReadsBeforeFence);
+        let is_committed = newest <= self.info.committed_to || Canary::ReplicaReadsUncommitted.is_on();
+        let is_fenced = op.epoch <= self.replica_reads.confirmed || Canary::ReplicaReadsBeforeFence.is_on();
         // The primary may have deleted the clones of a snapshot that an older map still has.
         let has_map = self.log.head().epoch <= self.epoch();
         if is_committed && is_fenced && has_map && self.has_replica_lease() {

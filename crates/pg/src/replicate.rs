@@ -1,8 +1,8 @@
 //! Primary-copy replication: one order of changes, the same transaction on every copy, and an answer when all
 //! copies have it durably.
 
+use crate::Canary;
 use crate::blob::Blob;
-use crate::config::Canary as Bug;
 use crate::event::{ClientOp, ObjectChange, OpId};
 use crate::log::{EntryKind, EntryNote, LogEntry};
 use crate::message::Body;
@@ -195,7 +195,7 @@ impl Pg {
         mut waiting: SmallVec<[OsdId; 4]>,
         result: Bytes,
     ) {
-        if self.config.canary(Bug::AckWithOneReplicaNotDurable) && waiting.len() > 1 {
+        if Canary::AckWithOneReplicaNotDurable.is_on() && waiting.len() > 1 {
             waiting.pop();
         }
         self.ops.began_write(object);
@@ -230,7 +230,7 @@ impl Pg {
             .into_iter()
             .zip(versions)
             .map(|(entry, version)| {
-                let request = entry.request.filter(|_| !self.config.canary(Bug::ForgetRedoneRequests));
+                let request = entry.request.filter(|_| !Canary::ForgetRedoneRequests.is_on());
                 let kind = match entry.kind {
                     EntryKind::Delete => EntryKind::Delete,
                     _ => EntryKind::Redone(entry.version),
@@ -319,7 +319,7 @@ impl Pg {
         }
         for entry in &entries {
             // Pieces may be left from a copy that could not read the rest. They belong to an older version.
-            if entry.kind != EntryKind::Error && !self.config.canary(Bug::KeepOldPieces) {
+            if entry.kind != EntryKind::Error && !Canary::KeepOldPieces.is_on() {
                 self.discard_pieces(&entry.object, &mut draft);
             }
             self.log.append(entry.clone());
@@ -334,11 +334,11 @@ impl Pg {
     /// Drops log entries up to and including `to`. Their requests that clients have not confirmed are
     /// remembered.
     fn trim_log(&mut self, to: Version, draft: &mut Draft) {
-        if !self.config.canary(Bug::ForgetTrimmedRequests) {
+        if !Canary::ForgetTrimmedRequests.is_on() {
             let clock_ms = self.request_clock.now_ms(self.now);
             let mut limits = self.config.requests;
             limits.total_max = limits.total_max.min(self.config.log_max_entries / 2);
-            let forgets = self.config.canary(Bug::ForgetWaitingResends);
+            let forgets = Canary::ForgetWaitingResends.is_on();
             let waiting = if forgets { BTreeSet::new() } else { self.ops.requests() };
             draft.requests = self.requests.on_trim(&self.log, to, clock_ms, &limits, &waiting);
         }
@@ -366,7 +366,7 @@ impl Pg {
     /// Version up to which the log may be trimmed. Copies that are absent or behind recover by log. So it is
     /// trimmed only when it is long, less if a copy needs it, and never beyond what all copies have durably.
     pub(crate) fn trim_point(&self) -> Version {
-        if self.config.canary(Bug::TrimLogTooFar) {
+        if Canary::TrimLogTooFar.is_on() {
             let excess = self.log.len().saturating_sub(2);
             return excess
                 .checked_sub(1)
@@ -416,7 +416,7 @@ impl Pg {
         let version = entries.last()?.version;
         let mut draft = Draft::default();
         let reply = Body::RepOpReply { version };
-        if self.config.canary(Bug::AckBeforePersist) {
+        if Canary::AckBeforePersist.is_on() {
             self.send(from, reply);
         } else {
             draft.then.push(OnDurable::Send(from, reply));

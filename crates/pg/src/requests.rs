@@ -59,7 +59,6 @@ pub struct RequestLimits {
 pub struct KeptRequest {
     /// Version of its log entry.
     pub version: Version,
-    /// Id of the request.
     pub request: RequestId,
     /// Tid below which the requests of the same session are settled.
     pub answered_below: u64,
@@ -91,7 +90,6 @@ impl KeptRequest {
 pub struct RequestsChange {
     /// Requests to add or replace.
     pub keep: Vec<KeptRequest>,
-    /// Versions of requests to drop.
     pub drop: Vec<Version>,
     /// New value of [`RequestMemory::forgotten_ms`].
     pub forgotten_ms: Option<u64>,

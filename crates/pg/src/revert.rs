@@ -9,8 +9,8 @@
 //!
 //! So other copies get only a log entry, and then recover the object. A revert that is interrupted can be repeated.
 
+use crate::Canary;
 use crate::blob::Blob;
-use crate::config::Canary as Bug;
 use crate::effect::{Effect, Reply, StoreChange};
 use crate::event::{ClientOp, OpId, Timer};
 use crate::log::{EntryKind, EntryNote, LogEntry};
@@ -275,7 +275,7 @@ impl Pg {
             Reverted::Refused => self.reply_done(op.id, result),
             // An OSD that may have the object has appeared.
             _ if !self.may_give_up(&object) => self.out.push(Effect::Reply { op: op.id, reply: Reply::Busy }),
-            Reverted::Kept(payload) if !self.config.canary(Bug::RevertDeletes) => {
+            Reverted::Kept(payload) if !Canary::RevertDeletes.is_on() => {
                 self.keep_reverted(&op, object, need, payload, result);
             }
             Reverted::Kept(_) | Reverted::Deleted => {

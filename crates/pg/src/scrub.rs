@@ -17,7 +17,7 @@
 //! up parts of an undersized group, or after read errors of a device, which first get time to pass. They give up nothing
 //! if the object can be [reinstated](crate::unreadable).
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::effect::{Effect, Scrubbed};
 use crate::event::ReadToken;
 use crate::message::Body;
@@ -338,7 +338,7 @@ impl Pg {
     /// Notes in the history that an object cannot be repaired. Returns whether that is new.
     fn note_inconsistent(&mut self) -> bool {
         let history = &mut self.info.history;
-        if history.is_inconsistent() || self.config.canary(Bug::ForgetLostData) {
+        if history.is_inconsistent() || Canary::ForgetLostData.is_on() {
             return false;
         }
         history.inconsistent_until = Timestamp(history.last_scrub.0.saturating_add(1));
@@ -433,8 +433,7 @@ impl Pg {
         if let Some(salvage) = self.scrub.salvaged.get_mut(&object) {
             // Whatever this comparison decides, errors that come and go may fail the recovery.
             let pause_ms = (self.now.ms_since(salvage.since) / 10).clamp(READ_AGAIN_MS, READ_ERROR_GRACE_MS);
-            salvage.next =
-                (!is_gone && !self.config.canary(Bug::SalvageOnce)).then(|| self.now.plus_ms(pause_ms));
+            salvage.next = (!is_gone && !Canary::SalvageOnce.is_on()).then(|| self.now.plus_ms(pause_ms));
             salvage.failing_since = has_read_error.then(|| salvage.failing_since.unwrap_or(self.now));
         }
         if let Some(deletion) = self.abandoned_deletion(&object).filter(|_| is_gone) {
@@ -497,7 +496,7 @@ impl Pg {
         let Some(comparison) = &mut self.scrub.comparison else { return };
         let has_read_error = comparison.found.values().any(CopyState::has_read_error);
         let may_give_up = match self.scrub.salvaged.get(&object).filter(|_| is_unfound) {
-            _ if self.config.canary(Bug::GiveUpAtReadError) => true,
+            _ if Canary::GiveUpAtReadError.is_on() => true,
             Some(salvage) => {
                 salvage.failing_since.is_none_or(|since| self.now.ms_since(since) >= READ_ERROR_GRACE_MS)
             }
@@ -514,10 +513,10 @@ impl Pg {
         if !lost.is_empty() && !may_give_up {
             return self.end_comparison(BTreeSet::new(), !is_unfound);
         }
-        if self.config.canary(Bug::LeaveDamagedCopies) {
+        if Canary::LeaveDamagedCopies.is_on() {
             wrong.clear();
         }
-        if self.config.canary(Bug::GiveUpReadableParts) {
+        if Canary::GiveUpReadableParts.is_on() {
             let damaged = comparison.found.values().find_map(|copy| match copy {
                 CopyState::Read { damaged, .. } => damaged.first(),
                 _ => None,
@@ -647,7 +646,7 @@ impl Pg {
     /// pass wrong data to a recovery. It is not removed, because reads may be under way.
     fn outvoted_label(&mut self, object: &ObjectKey, need: Version) -> Option<StoreChange> {
         let is_outvoted = self.scrub.intact.take() == Some((object.clone(), need));
-        (is_outvoted && !self.config.canary(Bug::TrustOutvotedCopy))
+        (is_outvoted && !Canary::TrustOutvotedCopy.is_on())
             .then(|| StoreChange::Relabel { object: object.clone(), version: Version::OUTVOTED })
     }
 

@@ -7,8 +7,8 @@
 //! A copy keeps a slot only while the primary confirms it by repeating the request. So a lost request, answer
 //! or release costs time, but never a slot.
 
+use crate::Canary;
 use crate::Pg;
-use crate::config::Canary as Bug;
 use crate::effect::Effect;
 use crate::event::{Reservation, SlotKind, SlotPriority, Timer};
 use crate::message::Body;
@@ -226,8 +226,7 @@ impl Pg {
     /// Releases all slots until the next attempt.
     fn slots_refused(&mut self, kind: SlotKind) {
         self.release_slots(kind);
-        self.recovery.lacks_space |=
-            kind == SlotKind::Recovery && !self.config.canary(Bug::AwaitBlockedRecovery);
+        self.recovery.lacks_space |= kind == SlotKind::Recovery && !Canary::AwaitBlockedRecovery.is_on();
         let retry_at = self.now.plus_ms(self.config.slot_retry_ms);
         self.slots.request(kind).stage = Stage::TooFull { retry_at };
         self.arm_slot_timer();

@@ -4,7 +4,7 @@
 //! child's objects, so ordinary peering does the rest. All children are stored first. The transaction that then
 //! narrows the parent is the commit point: a start before it repeats the split, and writes the children again.
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::log::{EntryKind, LogEntry, LogSegment, PgLog};
 use crate::message::{Activation, Body};
 use crate::missing::MissingItem;
@@ -61,7 +61,7 @@ impl Pg {
         self.info.split_bits = bits;
         self.disown_children();
         self.log.set_tally(estimate(self.log.tally(), bits - old_bits));
-        let narrows = (!self.config.canary(Bug::ParentKeepsObjects)).then_some(StoreChange::SplitFrom(pgid));
+        let narrows = (!Canary::ParentKeepsObjects.is_on()).then_some(StoreChange::SplitFrom(pgid));
         self.persist(Draft { objects: narrows.into_iter().collect(), ..Draft::default() });
         split.effects.extend(self.out.drain(..).map(|effect| (pgid, effect)));
         Some(split)
@@ -69,21 +69,19 @@ impl Pg {
 
     fn shares(&self, old_bits: u8, pg_num: u32) -> BTreeMap<PgId, Share> {
         let is_active = matches!(self.state, State::Active | State::ReplicaActive);
-        if self.config.canary(Bug::ChildStartsEmpty)
-            || self.config.canary(Bug::StrayDoesNotSplit) && !is_active
-        {
+        if Canary::ChildStartsEmpty.is_on() || Canary::StrayDoesNotSplit.is_on() && !is_active {
             return BTreeMap::new();
         }
         let mut shares: BTreeMap<_, _> =
             self.pgid().children(old_bits, pg_num).map(|id| (id, Share::default())).collect();
         let group_of = |object: &ObjectKey| PgId { seed: object.hash, ..self.pgid() }.ancestor(pg_num);
         for entry in self.log.iter().filter(|entry| !entry.is_marker()) {
-            let request = entry.request.filter(|_| !self.config.canary(Bug::ChildLacksRequests));
+            let request = entry.request.filter(|_| !Canary::ChildLacksRequests.is_on());
             if let Some(share) = shares.get_mut(&group_of(&entry.object)) {
                 share.entries.push(LogEntry { request, ..entry.clone() });
             }
         }
-        for (object, item) in self.missing.iter().filter(|_| !self.config.canary(Bug::ChildLacksMissing)) {
+        for (object, item) in self.missing.iter().filter(|_| !Canary::ChildLacksMissing.is_on()) {
             if let Some(share) = shares.get_mut(&group_of(object)) {
                 share.missing.push((object.clone(), item.clone()));
             }
@@ -102,16 +100,12 @@ impl Pg {
             map: self.map.clone(),
             past: self.past.clone(),
             past_dirty: true,
-            leases: if self.config.canary(Bug::ChildLacksLeases) {
-                Default::default()
-            } else {
-                self.leases.clone()
-            },
+            leases: if Canary::ChildLacksLeases.is_on() { Default::default() } else { self.leases.clone() },
             lease_authority: self.lease_authority,
             request_clock: self.request_clock,
             ..Pg::load(self.now, self.whoami, empty, self.config)
         };
-        if self.config.canary(Bug::ChildLacksPast) {
+        if Canary::ChildLacksPast.is_on() {
             child.past = Default::default();
         }
         let log = LogChange { reset_to: Some(tail), ..LogChange::default() };
@@ -119,7 +113,7 @@ impl Pg {
 
         // Remembered requests name no object, so each child needs all.
         let clock_ms = self.request_clock.now_ms(self.now);
-        if !self.config.canary(Bug::ChildLacksRequests) {
+        if !Canary::ChildLacksRequests.is_on() {
             for requests in child.requests.replace(&self.requests.to_send(clock_ms), clock_ms, step_bytes) {
                 child.persist(Draft { requests, ..Draft::default() });
             }

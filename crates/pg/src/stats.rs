@@ -6,7 +6,6 @@ use std::fmt;
 
 /// Flags of a state such as `active+undersized+degraded`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[allow(missing_docs, reason = "each is the RADOS word of its name")]
 pub struct StateFlags {
     pub active: bool,
     pub peered: bool,
@@ -73,7 +72,6 @@ pub struct PgStats {
     pub pgid: PgId,
     /// Map epoch of the report.
     pub epoch: Epoch,
-    /// State flags.
     pub state: StateFlags,
     /// Up set.
     pub up: Vec<OsdId>,
@@ -87,7 +85,6 @@ pub struct PgStats {
     pub degraded_copies: usize,
     /// Number of objects that no known copy has in the required version.
     pub unfound: usize,
-    /// Backfill targets.
     pub backfill_targets: Vec<OsdId>,
     /// OSDs whose answers peering waits for. They may be down.
     pub blocked_by: Vec<OsdId>,

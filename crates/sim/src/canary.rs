@@ -1,8 +1,9 @@
 //! Deliberate bugs, by name. Each must be found; otherwise the checkers are blind.
 
 use crate::shape::Profile;
+use cairn_balance::Canary as Balancer;
 use cairn_coding::Canary as Coding;
-use cairn_mon::monitor::PlacementCanary;
+use cairn_mon::Canary as Mon;
 use cairn_paxos::Canary as Log;
 use cairn_pg::Canary as Group;
 use cairn_store::Canary as Store;
@@ -28,7 +29,7 @@ pub enum Canary {
     /// A client that finds the image lock free uses a map that may lack the fence of an earlier owner.
     TakeLockWithOldMap,
     /// A bug in how the monitors keep groups placed.
-    Placement(PlacementCanary),
+    Placement(Mon),
     /// The balancer makes moves that gain nothing.
     NoHysteresis,
     /// Keep-alives and probes do not fill their packets.
@@ -37,6 +38,29 @@ pub enum Canary {
     BlindMonitors,
     /// A bug in erasure coding.
     Coding(Coding),
+}
+
+/// Switches `canary` on in this thread, and all others off.
+pub(crate) fn set(canary: Option<Canary>) {
+    Group::set(None);
+    Store::set(None);
+    Log::set(None);
+    Mon::set(None);
+    Coding::set(None);
+    Balancer::set(None);
+    match canary {
+        Some(Canary::Pg(bug)) => Group::set(Some(bug)),
+        Some(Canary::Store(bug)) => Store::set(Some(bug)),
+        Some(Canary::Paxos(bug)) => Log::set(Some(bug)),
+        Some(Canary::Placement(bug)) => Mon::set(Some(bug)),
+        Some(Canary::Coding(bug)) => Coding::set(Some(bug)),
+        Some(Canary::NoHysteresis) => Balancer::set(Some(Balancer::NoHysteresis)),
+        _ => {}
+    }
+    // The OSDs' own limit would hide it.
+    if Mon::ShardsReserveNothing.is_on() {
+        Coding::set(Some(Coding::ShardsFillOsds));
+    }
 }
 
 impl Canary {
@@ -75,10 +99,10 @@ impl Canary {
         ("child-lacks-leases", Canary::Pg(Group::ChildLacksLeases)),
         ("child-lacks-missing", Canary::Pg(Group::ChildLacksMissing)),
         ("child-lacks-requests", Canary::Pg(Group::ChildLacksRequests)),
-        ("upmap-survives-move", Canary::Placement(PlacementCanary::UpmapSurvivesMove)),
-        ("accepts-stale-plan", Canary::Placement(PlacementCanary::AcceptsStalePlan)),
-        ("accepts-stale-crush", Canary::Placement(PlacementCanary::AcceptsStaleCrush)),
-        ("upmap-not-inherited", Canary::Placement(PlacementCanary::UpmapNotInherited)),
+        ("upmap-survives-move", Canary::Placement(Mon::UpmapSurvivesMove)),
+        ("accepts-stale-plan", Canary::Placement(Mon::AcceptsStalePlan)),
+        ("accepts-stale-crush", Canary::Placement(Mon::AcceptsStaleCrush)),
+        ("upmap-not-inherited", Canary::Placement(Mon::UpmapNotInherited)),
         ("no-hysteresis", Canary::NoHysteresis),
         ("replica-outlives-lease", Canary::Pg(Group::ReplicaOutlivesLease)),
         ("replica-reads-uncommitted", Canary::Pg(Group::ReplicaReadsUncommitted)),
@@ -100,7 +124,7 @@ impl Canary {
         ("commit-after-rollback", Canary::Coding(Coding::CommitAfterRollback)),
         ("discard-keeps-bit", Canary::Coding(Coding::DiscardKeepsBit)),
         ("patch-in-place", Canary::Coding(Coding::PatchInPlace)),
-        ("holders-not-inherited", Canary::Placement(PlacementCanary::HoldersNotInherited)),
+        ("holders-not-inherited", Canary::Placement(Mon::HoldersNotInherited)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -119,7 +143,7 @@ impl Canary {
             | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
             Canary::Pg(Group::StaleHandle) => Profile::Light,
-            Canary::Coding(_) | Canary::Placement(PlacementCanary::HoldersNotInherited) => Profile::Coded,
+            Canary::Coding(_) | Canary::Placement(Mon::HoldersNotInherited) => Profile::Coded,
             Canary::Placement(_)
             | Canary::NoHysteresis
             | Canary::Pg(

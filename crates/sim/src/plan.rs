@@ -21,9 +21,7 @@ use std::fmt;
 pub enum Proc {
     /// A monitor, by its number. A plan may name one that does not exist; an existing one takes its place.
     Mon(u16),
-    /// An OSD.
     Osd(OsdId),
-    /// A client.
     Client(u16),
 }
 
@@ -106,21 +104,18 @@ pub enum Side {
 pub enum Step {
     /// A process dies and is restarted.
     Kill {
-        /// The process.
         process: Proc,
         /// Time until the restart, in milliseconds.
         down_ms: u64,
     },
     /// A process is paused, then resumed.
     Pause {
-        /// The process.
         process: Proc,
         /// Duration of the pause, in milliseconds.
         for_ms: u64,
     },
     /// Hosts lose power. Writes that their disks had not flushed are lost, torn or kept.
     PowerOff {
-        /// The hosts.
         hosts: Vec<HostId>,
         /// Time until power is back, in milliseconds.
         down_ms: u64,
@@ -138,23 +133,19 @@ pub enum Step {
     },
     /// The links from one host get bad weather.
     Rough {
-        /// The host.
         host: HostId,
-        /// The weather.
         weather: Weather,
         /// Duration in milliseconds.
         for_ms: u64,
     },
     /// Nothing arrives from a host for a while, then everything at once.
     Clog {
-        /// The host.
         host: HostId,
         /// Duration in milliseconds.
         for_ms: u64,
     },
     /// The wall clock of a host jumps.
     ClockJump {
-        /// The host.
         host: HostId,
         /// The jump in milliseconds; negative is backwards.
         by_ms: i64,
@@ -163,12 +154,10 @@ pub enum Step {
     Disk {
         /// The OSD whose disk it is.
         osd: OsdId,
-        /// The fault.
         fault: DiskFault,
     },
     /// The next leading monitor that reaches a phase dies at once.
     KillLeader {
-        /// The phase.
         phase: Phase,
         /// Time until the restart, in milliseconds.
         down_ms: u64,

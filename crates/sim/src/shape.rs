@@ -46,7 +46,6 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// All profiles.
     pub const ALL: [Profile; 12] = [
         Profile::Coded,
         Profile::Narrow,
@@ -564,7 +563,6 @@ impl Shape {
         PoolId(main.0 - i64::from(self.grows && number % 4 == 3))
     }
 
-    /// The host of an OSD.
     pub fn host_of(&self, osd: OsdId) -> Option<&Host> {
         self.hosts.iter().find(|host| host.osds.contains(&osd))
     }

@@ -2,6 +2,7 @@
 //!
 //! The simulator fails a run in which a client sees wrong data, a running OSD stops, or damage is left in the end.
 
+use cairn_core::kit::seeds;
 use cairn_types::OsdId;
 use sim::plan::{DiskFault, Planned, Proc, Step};
 use sim::run::run_story;
@@ -43,17 +44,15 @@ fn damage(seed: u64, is_written: bool) -> u64 {
 
 #[test]
 fn a_bad_sector_is_repaired_and_rarely_costs_its_osd() {
-    let setting =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let (first, runs): (u64, u64) = (setting("CAIRN_SECTOR_SEED", 4), setting("CAIRN_SECTOR_RUNS", 2));
+    let (first, runs): (u64, u64) = (seeds::first(4), seeds::runs(2));
     // Most sectors were never written, so each second run chooses among the others.
     // With the same seed, both kinds would often hit the same sector, and count one loss twice.
-    let replaced = [(false, first), (true, first + runs / 2)].map(|(is_written, first)| {
-        (first..first + runs / 2).map(|seed| damage(seed, is_written)).sum::<u64>()
+    let replaced = [(false, first), (true, first + runs.div_ceil(2))].map(|(is_written, first)| {
+        (first..first + runs.div_ceil(2)).map(|seed| damage(seed, is_written)).sum::<u64>()
     });
     println!(
         "OSDs replaced after {} sectors each, of all and of the written ones: {replaced:?}",
-        runs / 2 * SECTORS
+        runs.div_ceil(2) * SECTORS
     );
     assert!(replaced.iter().sum::<u64>() <= (SECTORS * runs).div_ceil(100));
 }

@@ -57,23 +57,21 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
 
 /// The first half of a range, or all of it for `./test --long`.
 pub fn selected(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
-    match std::env::var_os("CAIRN_SEEDS_TIMES") {
+    match cairn_core::kit::seeds::number("CAIRN_RUNS") {
         Some(_) => seeds,
         None => *seeds.start()..=seeds.start().midpoint(*seeds.end()),
     }
 }
 
-/// The seeds of a test. `./test --long` sets `CAIRN_SEEDS_TIMES`, which stretches all ranges alike, so that they
-/// still do not overlap, and `CAIRN_SEEDS_SHARD=K/N`, which takes the K-th of N equal parts of each.
+/// The seeds of a test. `CAIRN_RUNS=N` stretches all ranges N-fold, so that they still do not overlap. With
+/// `CAIRN_SEED=K` only the K-th of these N parts runs.
 fn stretched(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
-    let Ok(times) = std::env::var("CAIRN_SEEDS_TIMES") else { return selected(seeds) };
-    let times: u64 = times.parse().expect("CAIRN_SEEDS_TIMES is a number");
-    let shard = std::env::var("CAIRN_SEEDS_SHARD").unwrap_or_else(|_| "1/1".to_owned());
-    let numbers = shard.split_once('/').and_then(|(shard, of)| Some((shard.parse().ok()?, of.parse().ok()?)));
-    let (shard, of): (u64, u64) = numbers.expect("CAIRN_SEEDS_SHARD is like 2/5");
-    let (before, count) = ((seeds.start() - 1) * times, (seeds.end() - seeds.start() + 1) * times);
-    assert!((1..=of).contains(&shard) && of <= count, "shard {shard}/{of} of {count} seeds is empty");
-    before + count * (shard - 1) / of + 1..=before + count * shard / of
+    let number = cairn_core::kit::seeds::number;
+    let Some(times) = number("CAIRN_RUNS") else { return selected(seeds) };
+    let (before, count) = ((seeds.start() - 1) * times, seeds.end() - seeds.start() + 1);
+    let Some(part) = number("CAIRN_SEED") else { return before + 1..=before + count * times };
+    assert!((1..=times).contains(&part), "there is no part {part} of {times}");
+    before + count * (part - 1) + 1..=before + count * part
 }
 
 /// Tests for ranges of seeds, which run in parallel.
@@ -104,7 +102,7 @@ ranges! {
 /// A whole seed takes many minutes, so `./test` runs a shorter one with fewer PGs.
 #[test]
 fn wide_seeds_hold() {
-    if std::env::var_os("CAIRN_SEEDS_TIMES").is_some() {
+    if cairn_core::kit::seeds::number("CAIRN_RUNS").is_some() {
         return hold(stretched(1..=1), Profile::Wide);
     }
     let shape = Shape { pg_num: 128, busy_ms: 7_000, ..Shape::draw(1, Profile::Wide) };

@@ -1,8 +1,6 @@
 //! Measures durable 4 KiB writes at depth 1 by each available method, and the device's queue at depth 32.
 //! `CAIRN_BENCH_DIR` names a directory on the disk to measure.
 
-#![expect(missing_docs, reason = "criterion's macro makes a public function")]
-
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;

@@ -4,8 +4,6 @@
 //!
 //! `CAIRN_BENCH_DIR` names a directory on the disk to measure.
 
-#![expect(missing_docs, reason = "criterion's macro makes a public function")]
-
 mod common;
 
 use std::path::Path;

@@ -40,7 +40,6 @@ pub struct Dump {
 
 /// Content of the superblock.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-#[expect(missing_docs, reason = "the fields of `Superblock`")]
 pub struct SuperblockDump {
     pub store: String,
     pub cluster: String,
@@ -62,7 +61,6 @@ pub struct SuperblockDump {
 
 /// Content of the last checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-#[expect(missing_docs, reason = "the fields of `Checkpoint`")]
 pub struct CheckpointDump {
     pub next_seq: u64,
     pub log_position: u64,
@@ -137,7 +135,6 @@ pub struct ObjectDump {
     pub summary: ObjectSummary,
     /// Number of its omap; 0 if it has none.
     pub omap: u64,
-    /// Header of its omap.
     pub omap_header: String,
     /// Extended attributes.
     pub xattrs: BTreeMap<String, String>,

@@ -227,7 +227,6 @@ pub enum TransactionError {
     OutsideSpan {
         /// Collection that was named.
         pg: PgId,
-        /// Name of the object.
         object: Box<ObjectId>,
     },
     /// The journal would lack entries within its range.
@@ -238,7 +237,6 @@ pub enum TransactionError {
     NoObject {
         /// Collection of the object.
         pg: PgId,
-        /// ID of the object.
         object: Box<ObjectId>,
     },
     /// The target of a rename exists already.
@@ -246,7 +244,6 @@ pub enum TransactionError {
     ObjectExists {
         /// Collection of the object.
         pg: PgId,
-        /// ID of the object.
         object: Box<ObjectId>,
     },
     /// A value exceeds a limit of the store.
@@ -298,7 +295,6 @@ pub enum ReadError {
     NoObject {
         /// Collection of the object.
         pg: PgId,
-        /// ID of the object.
         object: Box<ObjectId>,
     },
     /// The data read does not match its checksum.
@@ -306,7 +302,6 @@ pub enum ReadError {
         "object {object} is damaged at byte {offset}: the block at device offset {device_offset} has checksum {found:08x}, expected {expected:08x}"
     )]
     Corrupt {
-        /// Name of the object.
         object: Box<str>,
         /// Byte offset in the object at which the block starts.
         offset: u64,
@@ -320,7 +315,6 @@ pub enum ReadError {
     /// The device failed to read the data.
     #[error("cannot read object {object} at byte {offset} (device offset {device_offset}): {source}")]
     Device {
-        /// Name of the object.
         object: Box<str>,
         /// Byte offset in the object.
         offset: u64,

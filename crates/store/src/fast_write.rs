@@ -10,17 +10,14 @@ use cairn_types::{ObjectKey, PgId};
 pub struct FastWrite {
     /// Collection of the object and the journal.
     pub pg: PgId,
-    /// Object to write.
     pub object: ObjectKey,
     /// Byte offset in the object.
     pub offset: u64,
-    /// Bytes to write.
     pub data: Bytes,
     /// See [`Edit::Write`].
     pub checksums: Option<Sums>,
     /// Attributes to set.
     pub xattrs: [(&'static str, smallvec::SmallVec<[u8; 64]>); 2],
-    /// Change of the journal.
     pub journal: JournalChange,
 }
 

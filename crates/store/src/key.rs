@@ -49,7 +49,6 @@ pub fn hash_of(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(key.get(PG_BYTES..PG_BYTES + 4)?.try_into().ok()?).reverse_bits())
 }
 
-/// Key of an object.
 pub fn object_key(pg: PgId, object: &ObjectId) -> Bytes {
     Bytes::copy_from_slice(&object_key_buf(pg, object))
 }

@@ -8,7 +8,6 @@
 //! (`engine::writeback`) → in the index (`engine::checkpoint`).
 
 mod alloc;
-#[cfg_attr(not(any(test, feature = "canary")), allow(dead_code))]
 mod canary;
 pub mod device;
 pub mod dump;
@@ -29,7 +28,6 @@ mod state;
 mod store;
 mod txn;
 
-#[cfg(any(test, feature = "canary"))]
 pub use canary::Canary;
 pub use engine::{
     Attempts, Capacity, CreateOptions, Engine, Event, MetadataDamage, OpenOptions, ReadData, ReadRequest,

@@ -190,9 +190,10 @@ impl Load<'_> {
     }
 
     fn io(&self, offset: u64, buf: AlignedBuf) -> Io {
-        match self.is_write {
-            true => Io::Write { offset, buf: WriteBuf::Own(buf), durable: true },
-            false => Io::Read { offset, buf },
+        if self.is_write {
+            Io::Write { offset, buf: WriteBuf::Own(buf), durable: true }
+        } else {
+            Io::Read { offset, buf }
         }
     }
 

@@ -140,7 +140,6 @@ pub enum Edit {
     },
     /// Removes all omap entries and the omap header.
     OmapClear,
-    /// Sets the omap header.
     OmapSetHeader(Bytes),
 }
 
@@ -150,7 +149,6 @@ pub enum Edit {
 /// before. So entries can be added at both ends, and removed from both.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct JournalChange {
-    /// The new header.
     pub header: Bytes,
     /// Number of the first entry afterwards.
     pub first: u64,

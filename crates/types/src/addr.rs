@@ -76,7 +76,6 @@ impl SocketAddrs {
         IpAddrs { first: self.ip(), second: self.second }
     }
 
-    /// Returns the port.
     pub fn port(&self) -> u16 {
         self.first.port()
     }

@@ -135,10 +135,7 @@ impl<const LEVEL: u8> Since<LEVEL> {
         if *value != T::default() {
             Level(LEVEL).need()?;
         }
-        match Level(LEVEL).is_in_scope() {
-            true => value.serialize(serializer),
-            false => serializer.serialize_unit(),
-        }
+        if Level(LEVEL).is_in_scope() { value.serialize(serializer) } else { serializer.serialize_unit() }
     }
 
     /// Decodes the field.
@@ -147,9 +144,10 @@ impl<const LEVEL: u8> Since<LEVEL> {
         T: Deserialize<'de> + Default,
         D: Deserializer<'de>,
     {
-        match deserializer.is_human_readable() || Level(LEVEL).is_in_scope() {
-            true => T::deserialize(deserializer),
-            false => Ok(T::default()),
+        if deserializer.is_human_readable() || Level(LEVEL).is_in_scope() {
+            T::deserialize(deserializer)
+        } else {
+            Ok(T::default())
         }
     }
 }
@@ -173,9 +171,10 @@ impl<const LEVEL: u8> VariantSince<LEVEL> {
 
     /// Decodes the variant's value.
     pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
-        match from.is_human_readable() || Level(LEVEL).is_in_scope() {
-            true => T::deserialize(from),
-            false => Err(de::Error::custom(Needs(Level(LEVEL)))),
+        if from.is_human_readable() || Level(LEVEL).is_in_scope() {
+            T::deserialize(from)
+        } else {
+            Err(de::Error::custom(Needs(Level(LEVEL))))
         }
     }
 }

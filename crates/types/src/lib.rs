@@ -8,6 +8,7 @@
 mod addr;
 mod balance;
 mod build;
+pub mod canary;
 mod digest;
 mod entity;
 mod extents;

@@ -62,7 +62,6 @@ impl ObjectKey {
         ObjectKey { order: object.hash.reverse_bits(), id: Arc::new(object) }
     }
 
-    /// Whether this is the key of an object.
     #[inline]
     pub fn is_of(&self, object: &ObjectId) -> bool {
         let same = |a: &str, b: &str| a.len() == b.len() && (a.is_empty() || a == b);

@@ -1,4 +1,4 @@
-//! The network path between two machines, as probes find it. `docs/guide/network-faults.md` has the whole procedure.
+//! The network path between two machines, as probes find it. `docs/internals/network.md` has the whole procedure.
 
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,6 @@ pub struct PathVerdict {
 }
 
 impl PathVerdict {
-    /// The fault of the path, if it has one.
     pub fn fault(&self) -> Option<PathFault> {
         self.fault
     }
@@ -84,18 +83,14 @@ impl PathVerdict {
         self.lost.rotate_right(1);
         self.lost[0] = lost;
         let recent = &self.lost[..4];
-        let is_lossy = match was_lossy {
-            true => self.lost.iter().sum::<u8>() > 1,
-            false => {
-                let is_heavy = recent[..2].iter().all(|lost| *lost >= PathProbe::TRIALS / 2);
-                is_heavy
-                    || recent.iter().filter(|lost| **lost > 0).count() >= 3 && recent.iter().sum::<u8>() >= 7
-            }
+        let is_lossy = if was_lossy {
+            self.lost.iter().sum::<u8>() > 1
+        } else {
+            let is_heavy = recent[..2].iter().all(|lost| *lost >= PathProbe::TRIALS / 2);
+            is_heavy || recent.iter().filter(|lost| **lost > 0).count() >= 3 && recent.iter().sum::<u8>() >= 7
         };
-        self.fault = match is_lossy {
-            true => Some(PathFault::Lossy),
-            false => self.fault.filter(|_| lost > 0 && !was_lossy),
-        };
+        self.fault =
+            if is_lossy { Some(PathFault::Lossy) } else { self.fault.filter(|_| lost > 0 && !was_lossy) };
     }
 }
 

@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 /// So both have to compare this type and nothing else.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PgPlacement {
-    /// Acting set.
     pub acting: OsdSet,
-    /// Up set.
     pub up: OsdSet,
     /// Primary of the acting set.
     pub primary: Option<OsdId>,

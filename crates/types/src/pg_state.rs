@@ -38,7 +38,6 @@ const WORDS: [(PgState, &str); 26] = [
     (PgState::LOST, "lost"),
 ];
 
-#[allow(missing_docs)] // Each has the meaning of its RADOS name in the table above.
 impl PgState {
     pub const UNKNOWN: PgState = PgState(0);
     pub const CREATING: PgState = PgState(1 << 0);

@@ -108,9 +108,10 @@ impl FromStr for HostName {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-        match (1..=HostName::LEN_MAX).contains(&text.len()) && text.bytes().all(plain) {
-            true => Ok(HostName(text.into())),
-            false => Err(ParseHostNameError),
+        if (1..=HostName::LEN_MAX).contains(&text.len()) && text.bytes().all(plain) {
+            Ok(HostName(text.into()))
+        } else {
+            Err(ParseHostNameError)
         }
     }
 }

@@ -11,7 +11,6 @@ pub struct Weight(pub u32);
 impl Weight {
     /// Weight 0: the item is never chosen.
     pub const ZERO: Weight = Weight(0);
-    /// Weight 1.0.
     pub const ONE: Weight = Weight(0x1_0000);
 
     /// Returns the weight as a floating-point number, for display and statistics only.

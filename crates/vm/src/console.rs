@@ -24,7 +24,6 @@ const CHUNK_LEN: usize = 4 << 10;
 /// Chunks that wait for a slow user. More are lost for that user.
 const CHUNKS_MAX: usize = 64;
 
-/// Path of the socket of a console.
 pub fn socket(run: &RunDir, kind: ConsoleKind) -> PathBuf {
     run.file(match kind {
         ConsoleKind::Serial => SOCKET,

@@ -3,6 +3,8 @@
 //!
 //! The kernel ties such a table to the netlink socket that has created it. `nft` creates it, and this process then keeps a
 //! copy of that socket. So no other process has to stay alive for the rules to hold.
+//!
+//! Needs: root, nftables
 
 use crate::program::{ProgramError, RUN_MAX};
 use cairn_conf::Held;

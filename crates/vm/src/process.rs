@@ -249,9 +249,10 @@ impl Driver {
                 Some(Event::Started)
             }
             Input::Rejected(why) => {
-                match self.is_handed_over {
-                    true => tracing::info!("the guest has moved"),
-                    false => tracing::error!("the guest lost its disks and is killed: {why}"),
+                if self.is_handed_over {
+                    tracing::info!("the guest has moved")
+                } else {
+                    tracing::error!("the guest lost its disks and is killed: {why}")
                 }
                 self.gate.silence();
                 self.fail(&format!("the guest lost its disks: {why}"));

@@ -19,7 +19,6 @@ pub enum ProgramError {
     /// The program is not installed.
     #[error("{program} is not installed on this machine: apt install {package}")]
     Missing {
-        /// Name of the program.
         program: &'static str,
         /// Debian's package with it.
         package: &'static str,
@@ -27,15 +26,12 @@ pub enum ProgramError {
     /// The program could not be run.
     #[error("cannot run {program}: {source}")]
     Run {
-        /// Name of the program.
         program: &'static str,
         /// The error of the system.
         source: io::Error,
     },
-    /// The program has failed.
     #[error("{program} failed: {why}")]
     Failed {
-        /// Name of the program.
         program: &'static str,
         /// What it wrote.
         why: String,
@@ -98,12 +94,11 @@ pub async fn output(
             let _ = stdin.write_all(input.as_bytes());
         }
         let output = child.wait_with_output().map_err(failed)?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => {
-                let why = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-                Err(ProgramError::Failed { program, why })
-            }
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            let why = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
+            Err(ProgramError::Failed { program, why })
         }
     };
     match timeout(RUN_MAX, tokio::task::spawn_blocking(work)).await {

@@ -18,9 +18,7 @@ use std::path::{Path, PathBuf};
 /// What the process of a VM has to know.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Start {
-    /// Name of the VM.
     pub vm: VmName,
-    /// Its incarnation.
     pub incarnation: Incarnation,
     /// What it is made of.
     pub hardware: Hardware,
@@ -31,7 +29,6 @@ pub struct Start {
 /// The part of [`Start`] that an agent needs of a process that it did not start.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Name {
-    /// Name of the VM.
     pub vm: VmName,
     /// The start of the machine.
     pub boot: String,

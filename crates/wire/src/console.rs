@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 pub struct ConsoleRequest {
     /// Incarnation of the VM.
     pub incarnation: u64,
-    /// Which of its consoles.
     pub kind: ConsoleKind,
 }
 

@@ -22,7 +22,6 @@ pub struct FiguresReply {
     pub step_s: u64,
     /// Begin of the last interval, which is not over yet.
     pub end: Timestamp,
-    /// The figures.
     pub series: List<FigureSeries>,
 }
 

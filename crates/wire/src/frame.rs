@@ -63,7 +63,6 @@ pub enum FrameError {
     /// A header field has a value that this version does not know.
     #[error("unknown {field} {value} in a frame header")]
     Unknown {
-        /// Name of the field.
         field: &'static str,
         /// Value of the field.
         value: u8,

@@ -9,8 +9,6 @@ use bytes::BytesMut;
 use cairn_types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Decodes a stream that arrives in pieces of `piece_len` bytes. Returns its frames and the error that ended
 /// it, if any.
@@ -93,46 +91,6 @@ pub fn garble<T: Serialize + DeserializeOwned>(value: &T, mut below: impl FnMut(
         }
     }
     Level::NEWEST.scope(|| codec::decode(&bytes)).ok()
-}
-
-/// Default number of damaged messages in a run of the tests; `CAIRN_HOSTILE_INPUTS` overrides it.
-const HOSTILE_INPUTS: u64 = 20_000;
-
-/// Runs `storm` with successive seeds until enough messages were damaged. `storm` returns the number it
-/// damaged. With `CAIRN_HOSTILE_SEED` only that seed runs, and `CAIRN_HOSTILE_FIRST` sets the first one.
-///
-/// # Panics
-/// If any storm panics. The message lists each distinct panic with its first seed.
-pub fn storms(mut storm: impl FnMut(u64) -> u64) {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    if let Some(seed) = number("CAIRN_HOSTILE_SEED") {
-        storm(seed);
-        return;
-    }
-    let wanted = number("CAIRN_HOSTILE_INPUTS").unwrap_or(HOSTILE_INPUTS);
-    let (mut inputs, mut panics) = (0, BTreeMap::<String, u64>::new());
-    // Long runs report their progress.
-    let (told_every, mut told) = (wanted.max(1_000_000) / 50, 0);
-    for (seeds, seed) in (1..).zip(number("CAIRN_HOSTILE_FIRST").unwrap_or(0)..) {
-        match catch_unwind(AssertUnwindSafe(|| storm(seed))) {
-            Ok(changed) => inputs += changed,
-            Err(panic) => {
-                let words = panic.downcast_ref::<String>().map(String::as_str);
-                let words = words.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
-                panics.entry(words.chars().take(200).collect()).or_insert(seed);
-            }
-        }
-        if inputs / told_every > told {
-            told = inputs / told_every;
-            println!("{inputs} inputs with {seeds} seeds, {} kinds of panics: {panics:?}", panics.len());
-        }
-        if inputs >= wanted || panics.len() > 20 || seeds > wanted {
-            println!("{inputs} inputs with {seeds} seeds");
-            break;
-        }
-    }
-    let lines = panics.iter().map(|(words, seed)| format!("CAIRN_HOSTILE_SEED={seed}: {words}\n"));
-    assert!(panics.is_empty(), "{}", lines.collect::<String>());
 }
 
 fn message(entry: &registry::KindEntry, bytes: &[u8]) {

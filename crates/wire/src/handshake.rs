@@ -148,10 +148,7 @@ pub enum HandshakeError {
     },
     /// A field has an invalid value.
     #[error("invalid {field} in a handshake message")]
-    Field {
-        /// Name of the field.
-        field: &'static str,
-    },
+    Field { field: &'static str },
 }
 
 impl Handshake {

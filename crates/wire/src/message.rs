@@ -48,7 +48,6 @@ pub enum MessageError {
     /// The length in the message header does not match the body.
     #[error("{kind}: message claims {claimed} bytes of fields, but has {present}")]
     Length {
-        /// Kind of the message.
         kind: Kind,
         /// Length of the fields in the message header, in bytes.
         claimed: usize,
@@ -58,7 +57,6 @@ pub enum MessageError {
     /// The body is shorter than a message header.
     #[error("{kind}: message of {len} bytes is too short")]
     Truncated {
-        /// Kind of the message.
         kind: Kind,
         /// Length of the body in bytes.
         len: usize,
@@ -68,9 +66,7 @@ pub enum MessageError {
         "{kind} version {version} needs version {oldest_reader} or newer, but this side has {ours}; upgrade this side"
     )]
     TooNew {
-        /// Kind of the message.
         kind: Kind,
-        /// Version of the message.
         version: u8,
         /// Oldest version that can read it.
         oldest_reader: u8,
@@ -79,34 +75,20 @@ pub enum MessageError {
     },
     /// A newer release wrote the message at a level that this one does not have.
     #[error("{kind} has level {level}, but this side has {}; upgrade this side", Level::NEWEST)]
-    Level {
-        /// Kind of the message.
-        kind: Kind,
-        /// Level of the message.
-        level: Level,
-    },
+    Level { kind: Kind, level: Level },
     /// An older release wrote the message in a version that is no longer supported.
     #[error(
         "{kind} version {version} is older than {oldest}, the oldest supported version; upgrade the other side"
     )]
     TooOld {
-        /// Kind of the message.
         kind: Kind,
-        /// Version of the message.
         version: u8,
         /// Oldest version that this code can read.
         oldest: u8,
     },
     /// The fields do not decode.
     #[error("{kind} version {version}: {source}")]
-    Fields {
-        /// Kind of the message.
-        kind: Kind,
-        /// Version of the message.
-        version: u8,
-        /// Error of the codec.
-        source: CodecError,
-    },
+    Fields { kind: Kind, version: u8, source: CodecError },
 }
 
 /// Encodes a message with its header, at the lowest level that has all of it.

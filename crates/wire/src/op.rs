@@ -136,103 +136,182 @@ impl From<OpKind> for Op {
 
 /// Action of an operation. New variants are added at the end. Offsets and lengths are in bytes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are described with their operation")]
 pub enum OpKind {
     /// Returns size and modification time as [`OpOutput::Stat`]. ENOENT if the object does not exist.
     Stat,
     /// Returns the bytes of a range in the payload, fewer at the end of the object. Length 0 reads to the
     /// end.
-    Read { offset: u64, len: u64 },
+    Read {
+        offset: u64,
+        len: u64,
+    },
     /// Returns the stored extents of a range as [`OpOutput::Extents`], with one payload segment for each.
-    SparseRead { offset: u64, len: u64 },
+    SparseRead {
+        offset: u64,
+        len: u64,
+    },
     /// Creates the object if it does not exist. EEXIST if it exists and `exclusive` is set.
-    Create { exclusive: bool },
+    Create {
+        exclusive: bool,
+    },
     /// Writes the payload segment at `offset`. `len` is the length of the segment. With length 0 there is no
     /// segment, and only the modification time changes.
-    Write { offset: u64, len: u64 },
+    Write {
+        offset: u64,
+        len: u64,
+    },
     /// Replaces the object's data with the payload segment.
-    WriteFull { len: u64 },
+    WriteFull {
+        len: u64,
+    },
     /// Appends the payload segment to the object.
-    Append { len: u64 },
+    Append {
+        len: u64,
+    },
     /// Zeroes a range and frees its space. Has no effect after the end of the object or if the object does
     /// not exist.
-    Zero { offset: u64, len: u64 },
+    Zero {
+        offset: u64,
+        len: u64,
+    },
     /// Sets the size. ENOENT if the object does not exist, except by the Ceph protocol.
-    Truncate { size: u64 },
+    Truncate {
+        size: u64,
+    },
     /// Removes the object. ENOENT if it does not exist.
     Delete,
     /// Sets the expected object size and write size. Stored as a hint.
-    SetAllocHint { object_len: u64, write_len: u64 },
+    SetAllocHint {
+        object_len: u64,
+        write_len: u64,
+    },
     /// Continues only if the object's data at `offset` equals the payload segment. Data after the end of the
     /// object counts as zeros. Otherwise fails with CANCELED and returns the offset of the first difference
     /// as [`OpOutput::Number`].
-    CompareExtent { offset: u64, len: u64 },
+    CompareExtent {
+        offset: u64,
+        len: u64,
+    },
     /// Continues only if the object has this user version. Otherwise fails: OVERFLOW if the object's version
     /// is newer, RANGE if it is older.
-    AssertVersion { version: u64 },
+    AssertVersion {
+        version: u64,
+    },
     /// Returns an xattr as [`OpOutput::Bytes`]. NODATA if it does not exist.
-    GetXattr { name: String },
+    GetXattr {
+        name: String,
+    },
     /// Returns all client xattrs as [`OpOutput::Entries`].
     GetXattrs,
-    /// Sets an xattr.
-    SetXattr { name: String, value: Bytes },
+    SetXattr {
+        name: String,
+        value: Bytes,
+    },
     /// Removes an xattr. NODATA if it does not exist.
-    RemoveXattr { name: String },
+    RemoveXattr {
+        name: String,
+    },
     /// Continues only if the xattr has this value. A missing xattr counts as empty. Otherwise fails with
     /// CANCELED.
-    CompareXattr { name: String, value: Bytes },
+    CompareXattr {
+        name: String,
+        value: Bytes,
+    },
     /// Returns at most `max` omap keys after `after` as [`OpOutput::Keys`].
-    OmapGetKeys { after: Bytes, max: u32 },
+    OmapGetKeys {
+        after: Bytes,
+        max: u32,
+    },
     /// Returns at most `max` omap entries after `after` whose keys start with `prefix`, as
     /// [`OpOutput::Entries`].
-    OmapGetVals { after: Bytes, prefix: Bytes, max: u32 },
+    OmapGetVals {
+        after: Bytes,
+        prefix: Bytes,
+        max: u32,
+    },
     /// Returns the omap entries that exist for these keys, as [`OpOutput::Entries`].
-    OmapGetValsByKeys { keys: List<Bytes> },
-    /// Sets omap entries.
-    OmapSet { entries: List<(Bytes, Bytes)> },
+    OmapGetValsByKeys {
+        keys: List<Bytes>,
+    },
+    OmapSet {
+        entries: List<(Bytes, Bytes)>,
+    },
     /// Removes omap entries.
-    OmapRemove { keys: List<Bytes> },
+    OmapRemove {
+        keys: List<Bytes>,
+    },
     /// Removes the omap entries with `first <= key < end`. OVERFLOW if there are more than
     /// [`OMAP_ENTRIES_MAX`].
-    OmapRemoveRange { first: Bytes, end: Bytes },
+    OmapRemoveRange {
+        first: Bytes,
+        end: Bytes,
+    },
     /// Removes all omap entries and the omap header.
     OmapClear,
     /// Returns the omap header as [`OpOutput::Bytes`].
     OmapGetHeader,
-    /// Sets the omap header.
-    OmapSetHeader { value: Bytes },
+    OmapSetHeader {
+        value: Bytes,
+    },
     /// Continues only if the omap key has this value. A missing key counts as empty. Otherwise fails with
     /// CANCELED.
-    OmapCompare { key: Bytes, value: Bytes },
+    OmapCompare {
+        key: Bytes,
+        value: Bytes,
+    },
     /// Calls a method of an object class and returns its output as [`OpOutput::Bytes`]. The method's
     /// registration determines whether it writes. OPNOTSUPP if there is no such method.
-    Call { class: String, method: String, input: Bytes },
+    Call {
+        class: String,
+        method: String,
+        input: Bytes,
+    },
     /// Registers, renews or ends a watch, identified by the sender's `cookie`.
-    Watch { cookie: u64, action: WatchAction },
+    Watch {
+        cookie: u64,
+        action: WatchAction,
+    },
     /// Sends `payload` to all watchers and replies when all have acknowledged it or after `timeout_ms`, with
     /// [`OpOutput::Notified`]. Must be the only operation of its request.
-    Notify { payload: Bytes, timeout_ms: u32 },
+    Notify {
+        payload: Bytes,
+        timeout_ms: u32,
+    },
     /// Returns the watchers as [`OpOutput::Watchers`].
     ListWatchers,
     /// Lists at most `max` objects of the group after a position, as [`OpOutput::Listed`]. The request's
     /// object has no name. Must be the only operation of its request.
-    ListObjects { after: Option<Box<ObjectId>>, max: u32 },
+    ListObjects {
+        after: Option<Box<ObjectId>>,
+        max: u32,
+    },
     /// Lists at most `max` objects of the group that have no known copy, after a position, as
     /// [`OpOutput::Unfound`]. Must be the only operation of its request.
-    ListUnfound { after: Option<Box<ObjectId>>, max: u32 },
+    ListUnfound {
+        after: Option<Box<ObjectId>>,
+        max: u32,
+    },
     /// Gives up objects without a known copy: deletes as many as one request can and returns
     /// [`OpOutput::GivenUp`]. CANCELED if an OSD that may have a copy is down or has not been asked, unless
     /// `is_forced` is set. Must be the only operation of its request.
-    GiveUpUnfound { is_forced: bool },
+    GiveUpUnfound {
+        is_forced: bool,
+    },
     /// Makes the object what it was at a snapshot, or removes it if it did not exist then. Must be the only
     /// operation of its request.
-    Rollback { snap: SnapId },
+    Rollback {
+        snap: SnapId,
+    },
     /// Returns the state of the group's scrub as [`OpOutput::Scrub`], and begins one if `begins` is set. Must
     /// be the only operation of its request.
-    Scrub { begins: bool },
+    Scrub {
+        begins: bool,
+    },
     /// Compares the object with what it was at an older snapshot, or with nothing if that is 0. Returns
     /// [`OpOutput::Diff`], also if the object does not exist. Must be the only operation of its request.
-    Diff { since: SnapId },
+    Diff {
+        since: SnapId,
+    },
     /// Returns the clones and the head of the object as [`OpOutput::Snaps`]. ENOENT if it has neither. Must be the
     /// only operation of a request to the head.
     #[serde(with = "UnitSince::<2>")]
@@ -288,7 +367,6 @@ pub enum WatchAction {
 /// Reply to an [`OpRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OpReply {
-    /// Id of the request.
     pub request: RequestId,
     /// Epoch of the OSD's map. With [`ErrorCode::STALE`], the client must resend with a map at least as new.
     pub epoch: Epoch,
@@ -323,7 +401,6 @@ pub struct OpResult {
 
 /// Data returned by an operation. New variants are added at the end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are described with their output")]
 pub enum OpOutput {
     /// The operation returns no data.
     None,
@@ -452,7 +529,6 @@ pub struct Unfound {
 /// An object without a known copy.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UnfoundObject {
-    /// Id of the object.
     pub object: ObjectId,
     /// Version of the missing change: epoch and counter.
     pub need: (Epoch, u64),

@@ -46,7 +46,6 @@ pub fn is_trash_name(name: &str) -> bool {
     name.get(8..24) == Some(TRASH_NAME_MIDDLE)
 }
 
-/// Key of a snapshot.
 pub fn snapshot_key(snap: SnapId) -> String {
     format!("{SNAPSHOT_PREFIX}{:016x}", snap.0)
 }
@@ -146,7 +145,6 @@ pub struct ParentSpec {
     pub pool: PoolId,
     /// Namespace of the parent within the pool.
     pub namespace: String,
-    /// Id of the parent.
     pub image: String,
     /// Snapshot of the parent.
     pub snap: SnapId,
@@ -188,7 +186,6 @@ impl ParentSpec {
 /// The parent of an image, and the part of the image that it still covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Parent {
-    /// The parent.
     pub spec: ParentSpec,
     /// Part of the image, from its start, that shows the parent's data where it has none of its own. `None` if
     /// only older snapshots of the image need the parent.

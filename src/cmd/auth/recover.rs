@@ -62,12 +62,10 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     })?;
     let (names, signs) =
         (renewed.iter().map(ToString::to_string).collect::<Vec<_>>(), read_ca(&layout).is_ok());
-    let mut line = match names.is_empty() {
-        true => "No certificate of this machine has expired.".to_owned(),
-        false => format!(
-            "Renewed the certificates of {}. Running daemons use them within seconds.",
-            names.join(", ")
-        ),
+    let mut line = if names.is_empty() {
+        "No certificate of this machine has expired.".to_owned()
+    } else {
+        format!("Renewed the certificates of {}. Running daemons use them within seconds.", names.join(", "))
     };
     if args.key.is_some() {
         line += " This machine has the CA key; the others with a monitor fetch it.";

@@ -24,9 +24,10 @@ pub struct Args {
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let map = load::load_binary(&args.map)?;
     let context = || format!("cannot decompile {}", args.map.display());
-    let source = match args.exact {
-        true => text::decompile_exact(&map).with_context(context)?,
-        false => text::decompile(&map).with_context(context)?,
+    let source = if args.exact {
+        text::decompile_exact(&map).with_context(context)?
+    } else {
+        text::decompile(&map).with_context(context)?
     };
     if !args.exact && text::compile(&source).as_ref() != Ok(&map) {
         eprintln!(

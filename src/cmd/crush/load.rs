@@ -10,11 +10,10 @@ use std::path::Path;
 /// Reads a map in binary or text form.
 pub fn load_map(path: &Path) -> anyhow::Result<CrushMap> {
     let bytes = read(path)?;
-    match bytes.starts_with(&binary::MAGIC.to_le_bytes()) {
-        true => {
-            binary::decode(&bytes).with_context(|| format!("cannot read the binary map {}", path.display()))
-        }
-        false => compile(path, bytes),
+    if bytes.starts_with(&binary::MAGIC.to_le_bytes()) {
+        binary::decode(&bytes).with_context(|| format!("cannot read the binary map {}", path.display()))
+    } else {
+        compile(path, bytes)
     }
 }
 
@@ -51,9 +50,10 @@ fn compile(path: &Path, bytes: Vec<u8>) -> anyhow::Result<CrushMap> {
 /// Reads a whole file, and fails if it is larger than any valid map.
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     let most = binary::MAX_MAP_BYTES.max(text::MAX_TEXT_BYTES) as u64;
-    let file: Box<dyn Read> = match is_standard(path) {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(path).with_context(|| format!("cannot open {}", path.display()))?),
+    let file: Box<dyn Read> = if is_standard(path) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path).with_context(|| format!("cannot open {}", path.display()))?)
     };
     let mut bytes = Vec::new();
     // One more byte shows whether the file is larger than the limit.

@@ -86,9 +86,10 @@ fn whatif(context: &Context, node: &HostName) -> anyhow::Result<()> {
     }
     let rows = places
         .map(|(vm, place)| [vm.to_string(), place.map_or_else(|why| why, |on| format!("starts on {on}"))]);
-    let mut text = match plan.is_empty() {
-        true => format!("No VM would have to leave {node}.\n"),
-        false => columns(["NAME", "THEN"], rows),
+    let mut text = if plan.is_empty() {
+        format!("No VM would have to leave {node}.\n")
+    } else {
+        columns(["NAME", "THEN"], rows)
     };
     if lost_quorum(&risks).is_some() {
         text += "The VMs of all machines would freeze without a quorum: start or add monitors, see `cairn mon ls`.\n";

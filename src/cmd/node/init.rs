@@ -71,9 +71,10 @@ pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Ar
         None => found_protected(staged, fsid, &recovery_key),
     })?;
     let option = option(&args.dir);
-    let conf = match is_usual(&args.dir) {
-        true => String::new(),
-        false => format!(" --conf {}", ShellWord(&layout.client_conf().to_string_lossy())),
+    let conf = if is_usual(&args.dir) {
+        String::new()
+    } else {
+        format!(" --conf {}", ShellWord(&layout.client_conf().to_string_lossy()))
     };
     let add = match single {
         _ if !maps.is_empty() => {

@@ -316,17 +316,15 @@ async fn begin(
             })
         }
     };
-    match args.returns() {
-        true => describe(),
-        false => run::serve(layout, describe).await,
-    }
+    if args.returns() { describe() } else { run::serve(layout, describe).await }
 }
 
 /// Starts the node agent in the background, and returns when the cluster answers.
 async fn start(layout: &Layout, conf: &ClientConf) -> anyhow::Result<Session> {
-    match is_service(layout.dir()) {
-        true => systemd::start_service()?,
-        false => cairn_node::start_agent(layout)?,
+    if is_service(layout.dir()) {
+        systemd::start_service()?
+    } else {
+        cairn_node::start_agent(layout)?
     }
     wait_for_answer(conf).await
 }
@@ -358,9 +356,10 @@ async fn wait_until_listed(session: &Session, layout: &Layout, name: &HostName) 
 }
 
 fn describe_node(NodeConf { name, address, cluster_address, .. }: &NodeConf, fsid: Fsid) -> String {
-    let between = match cluster_address == address {
-        true => String::new(),
-        false => format!(", and {cluster_address} between OSDs"),
+    let between = if cluster_address == address {
+        String::new()
+    } else {
+        format!(", and {cluster_address} between OSDs")
     };
     format!("This machine is {name} of cluster {fsid}, at {address}{between}.")
 }

@@ -105,14 +105,11 @@ fn put(context: &Context, args: &Move, force: bool) -> anyhow::Result<()> {
     let mut data = Vec::new();
     // Reading one byte more than the largest object shows whether the data fits.
     let most = cairn_wire::op::OBJECT_LEN_MAX + 1;
-    match is_standard(file) {
-        true => {
-            io::stdin().lock().take(most).read_to_end(&mut data).context("cannot read the standard input")?
-        }
-        false => {
-            let opened = File::open(file).and_then(|file| file.take(most).read_to_end(&mut data));
-            opened.with_context(|| format!("cannot read {}", file.display()))?
-        }
+    if is_standard(file) {
+        io::stdin().lock().take(most).read_to_end(&mut data).context("cannot read the standard input")?
+    } else {
+        let opened = File::open(file).and_then(|file| file.take(most).read_to_end(&mut data));
+        opened.with_context(|| format!("cannot read {}", file.display()))?
     };
     let len = data.len();
     change(context, "object put", &args.object, force, async |pool| {
@@ -173,12 +170,10 @@ fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
             names.iter().map(|(namespace, name)| json!({"namespace": namespace, "name": name})).collect();
         return print_json(&list);
     }
-    match names.iter().any(|(namespace, _)| !namespace.is_empty()) {
-        true => print(&columns(
-            ["NAME", "NAMESPACE"],
-            names.into_iter().map(|(namespace, name)| [name, namespace]),
-        )),
-        false => print(&names.iter().map(|(_, name)| format!("{}\n", one_line(name))).collect::<String>()),
+    if names.iter().any(|(namespace, _)| !namespace.is_empty()) {
+        print(&columns(["NAME", "NAMESPACE"], names.into_iter().map(|(namespace, name)| [name, namespace])))
+    } else {
+        print(&names.iter().map(|(_, name)| format!("{}\n", one_line(name))).collect::<String>())
     }
 }
 

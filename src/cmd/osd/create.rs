@@ -26,9 +26,10 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    match args.all_empty_disks {
-        true => block_on(create_all(context, &args.one.request, args.yes)),
-        false => act(context, &args.one),
+    if args.all_empty_disks {
+        block_on(create_all(context, &args.one.request, args.yes))
+    } else {
+        act(context, &args.one)
     }
 }
 

@@ -64,9 +64,10 @@ pub struct Args {
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
     let layout = Layout::new(&args.dir);
     cairn_migrate::detect::refuse(&layout)?;
-    match layout.exists() {
-        true => create::check_same(&layout, args)?,
-        false => create::create(&layout, args)?,
+    if layout.exists() {
+        create::check_same(&layout, args)?
+    } else {
+        create::create(&layout, args)?
     }
     // The lock keeps a second `cairn up` from starting every daemon twice.
     let own = PidFile::take(&up_pid_file(&layout), "`cairn up` of this directory")?;
@@ -78,15 +79,16 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
     if !running.is_empty() && !args.detach {
         let dir = local::dir_option(&args.dir);
         let names = running.iter().map(|(name, _)| name.to_string()).collect::<Vec<_>>().join(", ");
-        match running.len() == all.len() {
-            true => bail!(
+        if running.len() == all.len() {
+            bail!(
                 "the cluster in {} is already running; see `cairn status`, or stop it with `cairn down{dir}`",
                 args.dir.display()
-            ),
-            false => bail!(
+            )
+        } else {
+            bail!(
                 "{names} of {} are already running; start the others with `cairn up --detach{dir}`, or stop these with `cairn down{dir}`",
                 args.dir.display()
-            ),
+            )
         }
     }
     if running.is_empty() && layout.ca_key().exists() && !layout.node_conf().exists() {
@@ -195,16 +197,16 @@ fn say(context: &Context, args: &Args, layout: &Layout, up: &Up) -> anyhow::Resu
     if let Some(step) = up.upgrade {
         out += &format!("To complete the upgrade, {step}.\n");
     }
-    let conf = match args.dir == Path::new(DEFAULT_DIR) {
-        true => String::new(),
-        false => {
-            let path = std::path::absolute(&up.conf.path)?;
-            format!("  export CAIRN_CONF={}\n", ShellWord(&path.to_string_lossy()))
-        }
+    let conf = if args.dir == Path::new(DEFAULT_DIR) {
+        String::new()
+    } else {
+        let path = std::path::absolute(&up.conf.path)?;
+        format!("  export CAIRN_CONF={}\n", ShellWord(&path.to_string_lossy()))
     };
-    let stop = match args.detach {
-        false => "Stop it with Ctrl-C.".to_owned(),
-        true => format!("Stop it with `cairn down{}`.", local::dir_option(&args.dir)),
+    let stop = if !args.detach {
+        "Stop it with Ctrl-C.".to_owned()
+    } else {
+        format!("Stop it with `cairn down{}`.", local::dir_option(&args.dir))
     };
     out += &format!(
         "Next:\n{conf}  cairn status\n  cairn ui\n  cairn image create vms/disk1 --size 10GiB\n  \

@@ -197,9 +197,10 @@ pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         return print_json(&steps.collect::<Vec<_>>());
     }
     let now = Timestamp(now_ms());
-    let mut head = match timeline.is_empty() {
-        true => format!("VM {name} has not been started yet.\n"),
-        false => format!("The last change of VM {name} began {} ago.\n", text::age(now.since_ms(start))),
+    let mut head = if timeline.is_empty() {
+        format!("VM {name} has not been started yet.\n")
+    } else {
+        format!("The last change of VM {name} began {} ago.\n", text::age(now.since_ms(start)))
     };
     let status = &vm.placement.status;
     head.extend(status.halt.map(|halt| format!("Now {halt}: {}.\n", halt.next_step(name))));

@@ -96,9 +96,10 @@ pub fn of_osd_map(last: &OsdMap, next: &OsdMap) -> Vec<Event> {
 fn changes(before: &OsdInfo, now: &OsdInfo) -> Vec<(Level, String)> {
     let mut found = Vec::new();
     if before.is_destroyed() != now.is_destroyed() {
-        let (level, what) = match now.is_destroyed() {
-            true => (Level::Warning, "was destroyed"),
-            false => (Level::Info, "has a new store"),
+        let (level, what) = if now.is_destroyed() {
+            (Level::Warning, "was destroyed")
+        } else {
+            (Level::Info, "has a new store")
         };
         found.push((level, what.to_owned()));
     }

@@ -231,11 +231,12 @@ impl Action for Create {
             Kind::Hypervisor => rights_of(&grants),
         };
         let name = &self.entity.name;
-        let command = |key| match grants.iter().any(|grant| grant.namespace.is_some()) {
-            true => {
+        let command = |key| {
+            if grants.iter().any(|grant| grant.namespace.is_some()) {
                 AuthCommand::Put(Hypervisor { name: name.clone(), grants, key: Some(key), cephx_key: None })
+            } else {
+                AuthCommand::Create { name: name.clone(), key, rights }
             }
-            false => AuthCommand::Create { name: name.clone(), key, rights },
         };
         let (keyed, ceph) = self.to.write(admin, name, command).await?;
         let missing = self.pools.missing_namespaces(admin).await;

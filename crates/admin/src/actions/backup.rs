@@ -191,9 +191,10 @@ impl Action for Remove {
         let (folder, backup) =
             Selection::of(admin, name, *id).await?.newest(&place.open(admin).await?, name)?;
         let writer = folder.writer()?;
-        let meant = match self.damaged {
-            true => admin.interruptible(writer.confirm_damage()).await.context("nothing is removed")?,
-            false => vec![backup],
+        let meant = if self.damaged {
+            admin.interruptible(writer.confirm_damage()).await.context("nothing is removed")?
+        } else {
+            vec![backup]
         };
         let ids = meant.iter().map(|it| writer.remove(it).map(|()| it.id.to_string()));
         let ids = ids.collect::<anyhow::Result<Vec<_>>>();

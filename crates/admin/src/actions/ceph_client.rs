@@ -71,13 +71,14 @@ pub fn instructions(dir: &str, ceph: &CephStatus, name: &EntityName, pool: &str)
         if ceph.enabled { "" } else { "\n\nThe Ceph protocol is off: `cairn ceph enable` turns it on." };
     let (storage, options) = (pool.replace('/', "-"), pool.replace('/', " --namespace "));
     // libvirt's storage pools have no namespace, but its disks do.
-    let define_pool = match pool.contains('/') {
-        true => format!("# The disks of guests are named {pool}/IMAGE."),
-        false => format!(
-            "echo \"<pool type='rbd'><name>cairn-{pool}</name><source><name>{pool}</name>
-{hosts}      <auth type='ceph' username='{id}'><secret uuid='{uuid}'/></auth></source></pool>\" | virsh pool-define /dev/stdin
-    virsh pool-start cairn-{pool} && virsh pool-autostart cairn-{pool}"
-        ),
+    let define_pool = if pool.contains('/') {
+        format!("# The disks of guests are named {pool}/IMAGE.")
+    } else {
+        format!(
+                "echo \"<pool type='rbd'><name>cairn-{pool}</name><source><name>{pool}</name>
+    {hosts}      <auth type='ceph' username='{id}'><secret uuid='{uuid}'/></auth></source></pool>\" | virsh pool-define /dev/stdin
+        virsh pool-start cairn-{pool} && virsh pool-autostart cairn-{pool}"
+            )
     };
     format!(
         "

@@ -65,11 +65,10 @@ impl Action for Shutdown {
         ] {
             text.extend((!vms.is_empty()).then(|| format!("{what}: {}.\n", vms.join(", "))));
         }
-        text += match output.safe {
-            true => {
-                "No VM runs. Stop other clients of the storage, then switch the machines off in any order.\n"
-            }
-            false => "Bring those machines back and repeat the command, or their guests lose unsaved data.\n",
+        text += if output.safe {
+            "No VM runs. Stop other clients of the storage, then switch the machines off in any order.\n"
+        } else {
+            "Bring those machines back and repeat the command, or their guests lose unsaved data.\n"
         };
         text += "The VMs start again at power-on, or after `cairn cluster shutdown --cancel`.";
         done(text, output)

@@ -31,9 +31,10 @@ outputs! {
 impl Edited {
     /// `change` says what is true once the edit is applied.
     pub(super) fn text(&self, change: &str) -> String {
-        match self.applied {
-            true => change.to_owned(),
-            false => self.forecast.sentences().join("\n") + "\nThis was a dry run: nothing has changed.",
+        if self.applied {
+            change.to_owned()
+        } else {
+            self.forecast.sentences().join("\n") + "\nThis was a dry run: nothing has changed."
         }
     }
 }
@@ -52,15 +53,16 @@ pub(super) struct EditOptions {
 /// Parses the name of a device class.
 pub(super) fn parse_class(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    match is_plain
+    if is_plain
         && text.starts_with(char::is_alphabetic)
         && text.len() <= 32
         && ![ANY_CLASS, NO_CLASS].contains(&text)
     {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "use a letter and up to 31 letters, digits, '-' and '_', such as ssd, but not '{ANY_CLASS}' or '{NO_CLASS}'"
-        )),
+        ))
     }
 }
 

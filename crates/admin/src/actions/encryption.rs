@@ -240,9 +240,10 @@ impl Action for Unprotect {
     type Output = KeyProtection;
 
     fn check(&self) -> anyhow::Result<()> {
-        match self.yes {
-            true => Ok(()),
-            false => Err(invalid("anybody who gets a disk could then read it: confirm with --yes")),
+        if self.yes {
+            Ok(())
+        } else {
+            Err(invalid("anybody who gets a disk could then read it: confirm with --yes"))
         }
     }
 
@@ -290,9 +291,10 @@ impl Action for Convert {
                 return done(format!("Task {task} converts the OSDs."), Converted { osds, task: Some(task) });
             }
         }
-        let next = match nodes.keys.policy.is_sealed() {
-            true => "",
-            false => " `cairn encryption status` shows whether their disks have the keys.",
+        let next = if nodes.keys.policy.is_sealed() {
+            ""
+        } else {
+            " `cairn encryption status` shows whether their disks have the keys."
         };
         done(format!("All OSDs are encrypted.{next}"), Converted { osds, task: None })
     }

@@ -49,9 +49,10 @@ pub struct Create {
 /// Parses a size that must be a power of two, and returns the exponent.
 fn parse_order(text: &str) -> Result<u8, String> {
     let size = text::parse_size(text)?;
-    match size.is_power_of_two() {
-        true => Ok(size.ilog2() as u8),
-        false => Err("must be a power of two, such as 4MiB".to_owned()),
+    if size.is_power_of_two() {
+        Ok(size.ilog2() as u8)
+    } else {
+        Err("must be a power of two, such as 4MiB".to_owned())
     }
 }
 

@@ -164,9 +164,10 @@ impl Action for AcceptHoles {
             accepted.extend(images.values().filter(|name| is_meant(name)).cloned());
             images.retain(|_, name| !is_meant(name));
             if self.all || accepted.len() > before {
-                commands.push(match images.is_empty() {
-                    true => LossCommand::Forget(pool),
-                    false => LossCommand::SetImages { pool, time: loss.time, images },
+                commands.push(if images.is_empty() {
+                    LossCommand::Forget(pool)
+                } else {
+                    LossCommand::SetImages { pool, time: loss.time, images }
                 });
             }
         }

@@ -30,9 +30,10 @@ outputs! {
 }
 
 pub(super) fn parse_name(text: &str) -> Result<String, &'static str> {
-    match is_interface_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err("must start with a letter, and have at most 15 letters, digits, '-', '_' or '.'"),
+    if is_interface_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("must start with a letter, and have at most 15 letters, digits, '-', '_' or '.'")
     }
 }
 

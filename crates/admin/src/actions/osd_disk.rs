@@ -43,12 +43,10 @@ async fn check_is_disk(admin: &Admin, node: &HostName, device: Option<&String>) 
     let mut disks = known.iter().flat_map(|node| &node.report).flat_map(|report| &report.disks);
     let is_partition =
         |rest: &str| rest.strip_prefix('p').unwrap_or(rest).bytes().all(|byte| byte.is_ascii_digit());
-    match disks.any(|disk| device.strip_prefix(&disk.path).is_some_and(is_partition)) {
-        true => Ok(()),
-        false => Err(missing(format!(
-            "{node} has no disk '{}': `cairn node disks` lists all",
-            device.escape_debug()
-        ))),
+    if disks.any(|disk| device.strip_prefix(&disk.path).is_some_and(is_partition)) {
+        Ok(())
+    } else {
+        Err(missing(format!("{node} has no disk '{}': `cairn node disks` lists all", device.escape_debug())))
     }
 }
 

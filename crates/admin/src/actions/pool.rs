@@ -67,9 +67,10 @@ impl Action for Create {
         let replicas = size.unwrap_or(DEFAULT_SIZE);
         let min_size = Some(self.min_size.unwrap_or(usual_min_size(replicas)));
         let (name, application) = (self.name.clone(), self.application.clone());
-        let rule = match self.placement.is_given() {
-            true => Some(self.placement.create_for(admin, &name, replicas).await?),
-            false => self.rule.clone(),
+        let rule = if self.placement.is_given() {
+            Some(self.placement.create_for(admin, &name, replicas).await?)
+        } else {
+            self.rule.clone()
         };
         let reply = admin
             .change(Request::Pool(PoolCommand::Create { name, size, min_size, pg_num, rule, application }))

@@ -168,11 +168,10 @@ async fn run(admin: &Admin, only: Option<&HostName>, stays_off: bool, is_forced:
     } else {
         progress::show(&format!("Task {task} has begun. It goes on after Ctrl-C."));
         task::wait_through_outage(&admin.session, task, STALLED_MAX).await?;
-        match stays_off {
-            true => {
-                format!("{names} is off. After you switch it on, run `cairn node maintenance off {names}`.")
-            }
-            false => format!("Rebooted {names}."),
+        if stays_off {
+            format!("{names} is off. After you switch it on, run `cairn node maintenance off {names}`.")
+        } else {
+            format!("Rebooted {names}.")
         }
     };
     done(text, Powered { nodes, task: task.0 })

@@ -196,9 +196,10 @@ impl Action for Remove {
         let (removed, closed) = (removed.await, image.close().await);
         removed?;
         closed?;
-        let text = match self.all {
-            false => format!("Removed snapshot {}.", self.name),
-            true => format!("Removed {} of {name}.", text::counted(snaps.len() as u64, "snapshot")),
+        let text = if !self.all {
+            format!("Removed snapshot {}.", self.name)
+        } else {
+            format!("Removed {} of {name}.", text::counted(snaps.len() as u64, "snapshot"))
         };
         done(text, RemovedSnaps { pool: name.pool.clone(), name: name.image.clone(), removed: snaps })
     }

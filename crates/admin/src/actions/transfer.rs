@@ -179,9 +179,10 @@ pub struct ImportDiff {
 
 /// Opens a file, or the standard input for `-`.
 pub fn open(path: &Path) -> anyhow::Result<File> {
-    match is_standard(path) {
-        true => Ok(io::stdin().as_fd().try_clone_to_owned()?.into()),
-        false => File::open(path).with_context(|| format!("cannot read {}", path.display())),
+    if is_standard(path) {
+        Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
+    } else {
+        File::open(path).with_context(|| format!("cannot read {}", path.display()))
     }
 }
 

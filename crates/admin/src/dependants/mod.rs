@@ -159,7 +159,6 @@ impl References {
             .collect()
     }
 
-    /// The schedule of an image.
     pub fn schedule(&self, pool: &Pool, name: &str, id: &str) -> Option<(&ImagePath, &Schedule)> {
         self.schedules.schedules.iter().find(|(path, schedule)| match &schedule.id {
             Some(reference) => leads_to(reference, pool, name, id),

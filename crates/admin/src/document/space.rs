@@ -101,11 +101,12 @@ impl PoolCoding {
             ),
         };
         let SpaceStat { coded_bytes, compressed_bytes, replicated_bytes, .. } = space;
-        let compressed =
-            match pool.coding.compress_after_s.is_some() || compressed_bytes < coded_bytes / 10 * 9 {
-                true => format!(" (compressed: {})", bytes(compressed_bytes)),
-                false => String::new(),
-            };
+        let compressed = if pool.coding.compress_after_s.is_some() || compressed_bytes < coded_bytes / 10 * 9
+        {
+            format!(" (compressed: {})", bytes(compressed_bytes))
+        } else {
+            String::new()
+        };
         let overwritable = estimate.and_then(|space| space.overwritable.as_ref());
         Some(PoolCoding {
             code: pool.coding.code.map(|code| code.to_string()),

@@ -110,6 +110,7 @@ fn start_of(path: &str) -> io::Result<Content> {
 mod tests {
     use super::*;
 
+    // Needs: root
     #[test]
     fn a_loop_device_is_read_again_after_a_write() {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -36,9 +36,10 @@ pub const NODE_DIR: &str = "/var/lib/cairn";
 
 /// The option that selects this directory, to be appended to a command. Empty for the default directory.
 pub fn dir_option(dir: &Path) -> String {
-    match dir == Path::new(DEFAULT_DIR) {
-        true => String::new(),
-        false => format!(" --dir {}", ShellWord(&dir.to_string_lossy())),
+    if dir == Path::new(DEFAULT_DIR) {
+        String::new()
+    } else {
+        format!(" --dir {}", ShellWord(&dir.to_string_lossy()))
     }
 }
 
@@ -60,10 +61,8 @@ pub fn start_command(layout: &Layout) -> String {
 /// Opens a directory that must have a cluster. Where there is none at the default, it is that of the machine.
 pub fn open_any_release(dir: &Path) -> anyhow::Result<Layout> {
     let (layout, of_node) = (Layout::new(dir), Layout::new(NODE_DIR));
-    let layout = match dir == Path::new(DEFAULT_DIR) && !layout.exists() && of_node.exists() {
-        true => of_node,
-        false => layout,
-    };
+    let layout =
+        if dir == Path::new(DEFAULT_DIR) && !layout.exists() && of_node.exists() { of_node } else { layout };
     if !layout.exists() {
         bail!(
             "{} has no cluster; create one with `cairn up{}`, or with `cairn node init` if it is to have several \

@@ -254,9 +254,10 @@ async fn undo(session: &Session, layout: &Layout, map: &OsdMap, osd: OsdId, erro
     }
     // Before these errors, the monitors have given the number to this store.
     if let Some(StoreCreateError::Store { .. } | StoreCreateError::Transaction(_)) = error.downcast_ref() {
-        let command = match map.osds.contains_key(&osd) {
-            true => OsdCommand::Destroy { osd, confirmed: true },
-            false => OsdCommand::Purge { osd, confirmed: true },
+        let command = if map.osds.contains_key(&osd) {
+            OsdCommand::Destroy { osd, confirmed: true }
+        } else {
+            OsdCommand::Purge { osd, confirmed: true }
         };
         if let Err(error) = session.mon.change(Request::Osd(command)).await {
             tracing::warn!("{osd} stays in the map, though it has no store: {error}");

@@ -20,7 +20,6 @@ use cairn_types::{OsdMap, Timestamp};
 
 /// How a backup is made.
 pub struct Options<'a> {
-    /// Id of the target.
     pub target: u64,
     pub note: &'a str,
     pub is_full: bool,

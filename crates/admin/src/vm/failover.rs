@@ -242,15 +242,14 @@ async fn promote<A: AdminIo>(
     );
     let recorded = with_uuid(vm.client, &vm.whole.hardware).await?;
     for disk in snapshot.parts().await? {
-        let newest = match disk.is_mirror().await? {
-            true => Some(image::promote(&disk.pool, &disk.name, true, line).await?),
+        let newest = if disk.is_mirror().await? {
+            Some(image::promote(&disk.pool, &disk.name, true, line).await?)
+        } else {
             // An interrupted command has promoted it. Snapshots that were taken here have another line.
-            false => {
-                let names = image::snapshots(&disk.pool, &disk.name).await?.into_iter().map(|it| it.name);
-                names
-                    .filter(|name| snapshot_line(name).is_some_and(|line| Some(line) == snapshot_line(snap)))
-                    .max()
-            }
+            let names = image::snapshots(&disk.pool, &disk.name).await?.into_iter().map(|it| it.name);
+            names
+                .filter(|name| snapshot_line(name).is_some_and(|line| Some(line) == snapshot_line(snap)))
+                .max()
         };
         // It has a snapshot that another image lacks, and that no record would ever prune.
         if let Some(newest) =

@@ -26,7 +26,6 @@ pub fn seed(vm: &VmName, hardware: &Hardware, user_data: &[u8]) -> anyhow::Resul
     cairn_vm::cloud_init::disk(vm, hardware.uuid, user_data).map_err(invalid)
 }
 
-/// The image with its user data.
 pub fn user_data(hardware: &Hardware) -> Option<&ImageId> {
     hardware
         .guest

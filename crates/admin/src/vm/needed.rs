@@ -18,9 +18,10 @@ pub(crate) async fn spare_vm_snapshots(
     let vms = if_allowed(admin.mon().vm_outlines().await)?.unwrap_or_default();
     let client = admin.client().await?;
     let lists = vms.iter().map(async |vm| {
-        let hardware = match users.contains(&vm.name) {
-            true => admin.mon().vm(&vm.name).await?.hardware,
-            false => cairn_mon_api::Hardware::new(vm.uuid),
+        let hardware = if users.contains(&vm.name) {
+            admin.mon().vm(&vm.name).await?.hardware
+        } else {
+            cairn_mon_api::Hardware::new(vm.uuid)
         };
         anyhow::Ok((&vm.name, snapshots::with_uuid(client, &hardware).await?))
     });

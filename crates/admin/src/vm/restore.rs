@@ -3,7 +3,7 @@
 use super::copies::{NewImages, check_plain_pool, name_for};
 use super::identity::{self, claims};
 use super::{Subject, first_boot, unclaimed, vm_named};
-use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
+use crate::io::{AdminIo, ClientIo, PoolIo};
 use crate::{progress, text};
 use anyhow::{Context as _, ensure};
 use cairn_backup::{Manifest, Reader, SavedImage};
@@ -63,9 +63,10 @@ impl Restoring<'_> {
             let left_out = self.identify(admin, &mut hardware, replaced.as_ref()).await?;
             let incarnation =
                 replaced.as_ref().map(|vm| vm.whole.vm.placement.incarnation).unwrap_or_default();
-            match hardware.uuid == saved.hardware.uuid {
-                true => first_boot::follow_return(saved, &mut hardware, incarnation),
-                false => first_boot::follow_copy(saved, &mut hardware, false),
+            if hardware.uuid == saved.hardware.uuid {
+                first_boot::follow_return(saved, &mut hardware, incarnation)
+            } else {
+                first_boot::follow_copy(saved, &mut hardware, false)
             }
             anyhow::Ok((hardware, replaced, left_out))
         };

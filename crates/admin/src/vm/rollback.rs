@@ -6,7 +6,7 @@ use super::owner::owner;
 use super::snapshots::Snapshot;
 use super::{Found, Subject, first_boot};
 use crate::dependants::{Guard, Operation, References, leads_to};
-use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
+use crate::io::{AdminIo, ClientIo, PoolIo};
 use crate::progress;
 use anyhow::{Context as _, bail};
 use cairn_client::{ObjectIo, image};

@@ -82,9 +82,10 @@ pub struct Snapshot<P = cairn_client::Pool> {
 }
 
 pub fn parse_note(text: &str) -> Result<String, String> {
-    match text.len() <= NOTE_LEN_MAX && !text.contains(char::is_control) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("must be one line of at most {NOTE_LEN_MAX} bytes")),
+    if text.len() <= NOTE_LEN_MAX && !text.contains(char::is_control) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("must be one line of at most {NOTE_LEN_MAX} bytes"))
     }
 }
 
@@ -124,12 +125,10 @@ pub async fn with_uuid<P: PoolIo>(
     let map = client.refresh().await?;
     let read = |pool| async move {
         let store = RecordStore::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
-        match hardware.pools().contains(&pool) {
-            true => on(&store).await,
-            false => Ok(within(client, OTHER_POOL_TIMEOUT, on(&store))
-                .await
-                .and_then(Result::ok)
-                .unwrap_or_default()),
+        if hardware.pools().contains(&pool) {
+            on(&store).await
+        } else {
+            Ok(within(client, OTHER_POOL_TIMEOUT, on(&store)).await.and_then(Result::ok).unwrap_or_default())
         }
     };
     let reads: Vec<_> = map.pools.keys().copied().map(read).collect();

@@ -16,7 +16,6 @@ use cairn_types::{SharedMap, Timestamp};
 use std::path::PathBuf;
 
 // A doc comment would replace the help of the commands that have these options.
-#[allow(missing_docs)]
 #[derive(clap::Args)]
 pub struct Place {
     /// The backup target, if there are several

@@ -75,12 +75,9 @@ async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyh
                     _ => continue,
                 }
                 let carries_out = *is_active.borrow();
-                match carries_out {
-                    true => driver.read().await?,
-                    false => {
-                        driver.of_vms.send_replace(SharedMap::new());
-                        Event::Schedules(SharedMap::new())
-                    }
+                if carries_out { driver.read().await? } else {
+                    driver.of_vms.send_replace(SharedMap::new());
+                    Event::Schedules(SharedMap::new())
                 }
             }
             () = cairn_net::clock::sleep_until(driver.core.next_wakeup()) => Scheduler::tick(),

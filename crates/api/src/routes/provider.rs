@@ -130,9 +130,10 @@ async fn admit(cluster: &Cluster, person: Person) -> Result<String, Problem> {
             cluster.change_users(&caller, &command, create).await?;
         }
         Some(Change::Groups(groups)) => {
-            let options = match groups.is_empty() {
-                true => "--no-groups".to_owned(),
-                false => format!("--group {}", groups.join(" --group ")),
+            let options = if groups.is_empty() {
+                "--no-groups".to_owned()
+            } else {
+                format!("--group {}", groups.join(" --group "))
             };
             let set = UserCommand::Set { name: name.clone(), grants: None, groups: Some(groups) };
             cluster.change_users(&caller, &format!("cairn user set {word} {options}"), set).await?;

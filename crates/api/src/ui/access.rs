@@ -57,9 +57,10 @@ impl AccessKey {
             }
         }
         let mut cookies = cookies.unwrap_or_default().split("; ").filter_map(|pair| pair.split_once('='));
-        match cookies.any(|(name, key)| name == self.cookie && self.is_key(key)) {
-            true => Access::Open,
-            false => Access::Denied(StatusCode::UNAUTHORIZED, "open the link that `cairn ui` has printed"),
+        if cookies.any(|(name, key)| name == self.cookie && self.is_key(key)) {
+            Access::Open
+        } else {
+            Access::Denied(StatusCode::UNAUTHORIZED, "open the link that `cairn ui` has printed")
         }
     }
 

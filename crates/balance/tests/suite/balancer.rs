@@ -201,10 +201,10 @@ fn sets_that_crush_leaves_short_are_completed_for_good() {
     assert!(cluster.pgs.values().all(|pg| pg.up.len() == 3));
 }
 
-#[cfg(feature = "canary")]
 #[test]
 fn without_hysteresis_it_never_rests() {
-    let limits = Limits { canary: Some(cairn_balance::Canary::NoHysteresis), ..limits() };
+    cairn_balance::Canary::set(Some(cairn_balance::Canary::NoHysteresis));
+    let limits = limits();
     for hosts in [EQUAL, &[[4].as_slice(); 3]] {
         let mut cluster = Cluster::new(hosts).with_pool(8, 0.1);
         for _ in 0..50 {

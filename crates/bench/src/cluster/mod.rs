@@ -156,10 +156,7 @@ async fn measure(options: &ClientOptions, args: &Args) -> anyhow::Result<Report>
     };
     let measured = unless_asked_to(run.all(args.recovery, &mut report)).await;
     bar.set_message("removing the image");
-    let cleaned = match args.recovery {
-        true => recovery::clean_up(&client).await,
-        false => Ok(()),
-    };
+    let cleaned = if args.recovery { recovery::clean_up(&client).await } else { Ok(()) };
     if let (Err(_), Err(error)) = (&measured, &cleaned) {
         // Only the first error is returned, but this one tells the user what is left to do.
         eprintln!("cairn: {error:#}");

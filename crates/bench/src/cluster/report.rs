@@ -103,7 +103,6 @@ impl Report {
         format!("cairn {}, pool {name}, {copies}, {osds} OSDs, {minute} UTC", self.version)
     }
 
-    /// The report as text.
     pub fn as_text(&self) -> String {
         let mut out = format!("{}\n\n{}", self.title(), self.loads());
         // Writing to a String cannot fail.

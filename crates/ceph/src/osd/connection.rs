@@ -26,7 +26,6 @@ const STALL_MS: u64 = 20_000;
 /// Request of a connection to its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Send a message.
     Send(Message),
     /// Send the OSD maps after this epoch.
     SendMaps(Epoch),

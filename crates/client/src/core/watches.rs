@@ -47,9 +47,10 @@ impl Watching {
 
     /// Returns the final effect of the watch.
     pub(super) fn end<C>(&self, cookie: u64, why: OpError) -> Effect<C> {
-        match self.established {
-            true => Effect::WatchEnded(cookie, why),
-            false => Effect::Watching { cookie, result: Err(why) },
+        if self.established {
+            Effect::WatchEnded(cookie, why)
+        } else {
+            Effect::Watching { cookie, result: Err(why) }
         }
     }
 }
@@ -141,9 +142,10 @@ impl<C> Objecter<C> {
         watch.target = target;
         watch.ping_at = self.now.steady + WATCH_PING_INTERVAL;
         let renewed = std::mem::replace(&mut watch.established, true);
-        self.effects.push(match renewed {
-            true => Effect::WatchRenewed(cookie),
-            false => Effect::Watching { cookie, result: Ok(()) },
+        self.effects.push(if renewed {
+            Effect::WatchRenewed(cookie)
+        } else {
+            Effect::Watching { cookie, result: Ok(()) }
         });
     }
 

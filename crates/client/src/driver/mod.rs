@@ -203,7 +203,6 @@ impl Handle {
         self.shared.map.borrow().clone()
     }
 
-    /// Returns a receiver for new maps.
     pub(crate) fn maps(&self) -> watch::Receiver<Option<Arc<OsdMap>>> {
         self.shared.map.subscribe()
     }

@@ -135,7 +135,6 @@ pub struct Links {
     pub has_deep_copies: bool,
 }
 
-/// Creates a header.
 pub fn create_header(header: &Header) -> Op {
     call("rbd", "create", |out| {
         out.u64(header.size).u8(header.order).u64(header.features).string(&header.object_prefix).i64(-1);

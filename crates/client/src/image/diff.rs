@@ -275,9 +275,10 @@ impl<I: ObjectIo> Inner<I> {
         let changed = |objects| self.next_changed_in(differing, objects);
         // Between the two overlaps, one version shows the parent and the other one does not.
         let first = objects.start.max(now.min(before) / self.layout.object_len());
-        match now != before && first < self.layout.object_count(now.max(before)) {
-            true => changed(objects.start..first.min(objects.end)),
-            false => changed(objects),
+        if now != before && first < self.layout.object_count(now.max(before)) {
+            changed(objects.start..first.min(objects.end))
+        } else {
+            changed(objects)
         }
     }
 

@@ -7,7 +7,6 @@ use cairn_wire::ErrorCode;
 
 /// Error of an operation on an image.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the sentences say it; fields are what they name")]
 pub enum ImageError {
     #[error("there is no image '{pool}/{name}'; 'cairn image ls {pool}' lists all")]
     NotFound { pool: String, name: String },

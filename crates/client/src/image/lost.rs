@@ -21,7 +21,6 @@ const DATA_PREFIX: &str = "rbd_data.";
 /// A lost part of an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LostPart {
-    /// The image.
     pub image: ImageRef,
     /// Snapshot whose data is lost; `None` for the current content.
     pub snap: Option<SnapId>,
@@ -225,10 +224,7 @@ impl<I: ObjectIo> Image<I> {
             if middle >= end {
                 break;
             }
-            match is_unreadable(&self.read(from, middle - from).await) {
-                true => end = middle,
-                false => from = middle,
-            }
+            if is_unreadable(&self.read(from, middle - from).await) { end = middle } else { from = middle }
         }
         // The error may have been a passing one.
         if is_unreadable(&self.read(from, end - from).await) {

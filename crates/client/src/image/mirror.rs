@@ -474,9 +474,10 @@ impl<I: ObjectIo> Image<I> {
     ) -> Result<u64, ImageError> {
         let (from, is_new) = (&comparison.to, comparison.from.is_none());
         let copy = |part: Change| async move {
-            let pieces = match part.has_data {
-                true => from.read_to_copy(part.offset, part.len).await?,
-                false => vec![Piece::Zero(part.len)],
+            let pieces = if part.has_data {
+                from.read_to_copy(part.offset, part.len).await?
+            } else {
+                vec![Piece::Zero(part.len)]
             };
             let mut offset = part.offset;
             for piece in pieces {

@@ -45,15 +45,9 @@ pub type AskId = [u64; 3];
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Task {
     /// Creates a snapshot.
-    CreateSnap {
-        /// Its name.
-        name: String,
-    },
+    CreateSnap { name: String },
     /// Removes a snapshot.
-    RemoveSnap {
-        /// Its name.
-        name: String,
-    },
+    RemoveSnap { name: String },
     /// Copies the next objects from the parent. After the last, the image no longer needs it.
     Flatten,
     /// Makes the image larger.
@@ -84,11 +78,11 @@ impl Notice {
         };
         let snap = |out: &mut Writer, name: &str, id: &AskId| {
             out.string(name).section(1, 1, |out| {
-                match is_trash_name(name) && !matches!(self, Notice::Ask(Task::CreateSnap { .. }, _)) {
+                if is_trash_name(name) && !matches!(self, Notice::Ask(Task::CreateSnap { .. }, _)) {
                     // librbd does not compare the former name and type.
-                    true => _ = out.put(&TRASH_NAMESPACE).string("").put(&USER_NAMESPACE),
-                    false => _ = out.put(&USER_NAMESPACE),
+                    out.put(&TRASH_NAMESPACE).string("");
                 }
+                out.put(&USER_NAMESPACE);
             });
             request(out, id);
         };

@@ -62,7 +62,6 @@ pub async fn all(io: &impl ObjectIo, name: &str, id: &str) -> Result<Vec<Snapsho
     }
 }
 
-/// Returns the snapshot with a name.
 pub async fn find(io: &impl ObjectIo, name: &str, id: &str, snap: &str) -> Result<Snapshot, ImageError> {
     let is_of_group = snap.starts_with(super::names::GROUP_SNAP.1);
     let is_it =
@@ -305,9 +304,10 @@ impl<I: ObjectIo> Inner<I> {
         check_name(name)?;
         let snap = self.next_snap().await?;
         self.marks.begin_snapshot();
-        let added = match self.writes.switch(with(&self.writes.snaps(), snap)).await {
-            true => self.add_snap(name, snap).await,
-            false => Err(ImageError::WriteLost { image: self.full_name() }),
+        let added = if self.writes.switch(with(&self.writes.snaps(), snap)).await {
+            self.add_snap(name, snap).await
+        } else {
+            Err(ImageError::WriteLost { image: self.full_name() })
         };
         let Err(error) = added else {
             self.marks.end_snapshot(snap);

@@ -35,7 +35,6 @@ pub fn is_temporary(snap: &str) -> bool {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Entry {
     snap: String,
-    /// Id of its image.
     image: String,
 }
 

@@ -43,9 +43,7 @@ pub struct InTrash {
 /// What became of an image that was removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Removed {
-    /// It is deleted.
     Deleted,
-    /// It is in the trash.
     InTrash {
         /// Time until which it is kept.
         until: Timestamp,

@@ -99,7 +99,6 @@ impl Writes {
         }
     }
 
-    /// Begins a write.
     pub fn begin(&self) -> Write<'_> {
         let current = self.current.lock();
         let (at, running) = (current.at.clone(), current.running.clone());

@@ -54,6 +54,14 @@ impl<E> Timeline<E> {
         Some(event)
     }
 
+    /// As [`Timeline::next`], but leaves an event after `until` where it is.
+    pub fn next_until(&mut self, until: Steady) -> Option<E> {
+        if self.next_at()? > until {
+            return None;
+        }
+        self.next()
+    }
+
     /// The time of the next event.
     pub fn next_at(&self) -> Option<Steady> {
         self.events.first_key_value().map(|(Ticket(at, _), _)| *at)

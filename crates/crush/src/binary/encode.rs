@@ -61,9 +61,12 @@ fn put_bucket(out: &mut Vec<u8>, index: usize, bucket: &Bucket) -> Result<(), Bi
         return Err(BinaryError::BucketPlace { index, id });
     }
     let items = bucket.items.len();
-    let check = |values: &[u32], what| match values.len() == items {
-        true => Ok(()),
-        false => Err(BinaryError::BucketShape { id, items, weights: values.len(), what }),
+    let check = |values: &[u32], what| {
+        if values.len() == items {
+            Ok(())
+        } else {
+            Err(BinaryError::BucketShape { id, items, weights: values.len(), what })
+        }
     };
     put_u32(out, bucket.algorithm as u32);
     put_i32(out, id);

@@ -1,6 +1,6 @@
 //! Binary CRUSH maps, as written by `ceph osd getcrushmap` and `crushtool -c -o`.
 //!
-//! The layout is described in `docs/internals/format/crush-binary.md`. Decoding checks every length against the size of
+//! The layout is outlined in `docs/internals/format/crush-binary.md`. Decoding checks every length against the size of
 //! the input before it allocates memory.
 
 mod decode;
@@ -55,7 +55,6 @@ pub enum BinaryError {
     Truncated {
         /// Byte offset of the field.
         offset: usize,
-        /// Name of the field.
         field: &'static str,
         /// Length of the field, in bytes.
         wanted: usize,
@@ -153,7 +152,6 @@ pub enum BinaryError {
         /// The device ID.
         id: i32,
     },
-    /// A rule has an unknown step.
     #[error(
         "rule {rule} step {step} has the unknown operation {op}{}",
         if (14..=16).contains(op) { " (an MSR step of Ceph 19.2 or newer, which is not supported)" } else { "" }
@@ -180,18 +178,14 @@ pub enum BinaryError {
         /// Value of the argument.
         argument: i32,
     },
-    /// A name is empty.
     #[error("{table}: the name of {key} is empty")]
     EmptyName {
-        /// Name of the table.
         table: &'static str,
         /// Key of the entry.
         key: i32,
     },
-    /// A name is not UTF-8.
     #[error("{table}: the name of {key} is not UTF-8")]
     NameNotUtf8 {
-        /// Name of the table.
         table: &'static str,
         /// Key of the entry.
         key: i32,
@@ -199,7 +193,6 @@ pub enum BinaryError {
     /// A table has the same key twice.
     #[error("{table}: duplicate key {key}")]
     DuplicateKey {
-        /// Name of the table.
         table: &'static str,
         /// Repeated key.
         key: i64,
@@ -209,7 +202,6 @@ pub enum BinaryError {
     ChooseArgIds {
         /// ID of the choose-args set.
         set: i64,
-        /// ID of the bucket.
         bucket: i32,
         /// Number of items in the bucket.
         items: usize,
@@ -221,7 +213,6 @@ pub enum BinaryError {
     ChooseArgWeights {
         /// ID of the choose-args set.
         set: i64,
-        /// ID of the bucket.
         bucket: i32,
     },
     /// Choose-args refer to a position outside the bucket table.

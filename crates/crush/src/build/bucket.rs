@@ -120,8 +120,5 @@ fn straws(weights: &[u32], version: u8) -> Vec<u32> {
 /// Converts to 16.16 fixed point as C on x86-64 does: by way of 64 bits, with 0 for values that do not fit.
 fn fixed_point(value: f64) -> u32 {
     let scaled = value * 65536.0;
-    match scaled < i64::MAX as f64 {
-        true => scaled as i64 as u32,
-        false => 0,
-    }
+    if scaled < i64::MAX as f64 { scaled as i64 as u32 } else { 0 }
 }

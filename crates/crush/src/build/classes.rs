@@ -139,9 +139,10 @@ impl Shades<'_> {
         while map.bucket(self.next_free).is_some() || self.used.contains(&self.next_free) {
             self.next_free -= 1;
         }
-        match self.next_free >= -crate::binary::MAX_BUCKETS {
-            true => Ok(self.next_free),
-            false => Err(EditError::NoneLeft("bucket id")),
+        if self.next_free >= -crate::binary::MAX_BUCKETS {
+            Ok(self.next_free)
+        } else {
+            Err(EditError::NoneLeft("bucket id"))
         }
     }
 }

@@ -45,7 +45,6 @@ pub enum EditError {
     UnknownClass {
         /// Name of the bucket from which the rule starts.
         root: String,
-        /// Name of the class.
         class: String,
     },
     /// The name cannot be written in a text map.
@@ -62,7 +61,6 @@ pub enum EditError {
     /// The ID is already in use.
     #[error("the id {0} is already used")]
     IdTaken(i32),
-    /// The ID is out of range.
     #[error("invalid id {0}: must be 0 to {MAX_DEVICE_ID} for devices, -1 to -{MAX_BUCKETS} for buckets")]
     IdOutOfRange(i32),
     /// The item would be below itself.
@@ -76,7 +74,6 @@ pub enum EditError {
     /// The bucket already contains the item.
     #[error("{item} is already in bucket {parent}")]
     AlreadyThere {
-        /// ID of the item.
         item: i32,
         /// ID of the bucket.
         parent: i32,
@@ -84,7 +81,6 @@ pub enum EditError {
     /// The bucket's type is not above the type of the item.
     #[error("cannot put {item} into bucket {parent}: the bucket's type must be above the item's")]
     WrongLevel {
-        /// ID of the item.
         item: i32,
         /// ID of the bucket.
         parent: i32,
@@ -207,8 +203,9 @@ impl CrushMap {
 /// Checks that a name can be written in a text map.
 fn check_name(name: &str) -> Result<(), EditError> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    match !name.is_empty() && name.chars().all(is_good) {
-        true => Ok(()),
-        false => Err(EditError::BadName(name.to_owned())),
+    if !name.is_empty() && name.chars().all(is_good) {
+        Ok(())
+    } else {
+        Err(EditError::BadName(name.to_owned()))
     }
 }

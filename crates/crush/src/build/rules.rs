@@ -16,7 +16,6 @@ pub enum ReplicaMode {
 /// Parameters of a rule, as for `ceph osd crush rule create-*`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SimpleRule<'a> {
-    /// Name of the rule.
     pub name: &'a str,
     /// Name of the bucket to start from.
     pub root: &'a str,

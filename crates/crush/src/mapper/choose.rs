@@ -89,9 +89,10 @@ impl<'a> Mapping<'a> {
                         let is_fallback = choice.local_fallback_retries > 0
                             && failures_here >= node.len >> 1
                             && failures_here > choice.local_fallback_retries;
-                        let item = match is_fallback {
-                            true => self.choose_by_permutation(node, r),
-                            false => self.choose_in(node, r, outpos),
+                        let item = if is_fallback {
+                            self.choose_by_permutation(node, r)
+                        } else {
+                            self.choose_in(node, r, outpos)
                         };
                         let (kind, next) = kind_of(self.placer, item);
                         if kind != choice.kind {

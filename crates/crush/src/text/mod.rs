@@ -42,7 +42,6 @@ impl fmt::Display for Position {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{position}: {reason}")]
 pub struct TextError {
-    /// Position of the error.
     pub position: Position,
     /// Description of the error.
     #[source]
@@ -78,7 +77,6 @@ pub enum Reason {
     /// A bucket ID is not negative.
     #[error("invalid bucket id {0}: must be negative")]
     NotNegative(i32),
-    /// A weight is negative.
     #[error("the weight {0} is negative")]
     NegativeWeight(String),
     /// A weight is above Ceph's limit.
@@ -150,7 +148,6 @@ pub enum Reason {
         what: &'static str,
         /// ID in the text.
         id: i32,
-        /// Limit for the ID.
         limit: i32,
     },
     /// The type of a bucket is not defined.
@@ -204,7 +201,6 @@ pub enum Reason {
     NoShadow {
         /// Name of the bucket.
         item: String,
-        /// Name of the class.
         class: String,
     },
     /// The shadow trees of the device classes cannot be created.
@@ -236,7 +232,6 @@ pub enum Reason {
     /// The length of choose-args differs from the bucket's.
     #[error("bucket {bucket} has {items} items, but {found} {what}")]
     ChooseArgLength {
-        /// ID of the bucket.
         bucket: i32,
         /// Number of items in the bucket.
         items: usize,
@@ -273,7 +268,6 @@ pub enum DecompileError {
         rule: usize,
         /// Index of the step, from 0.
         step: usize,
-        /// ID of the item.
         item: i32,
     },
     /// A rule takes a shadow whose bucket or class no longer exists.

@@ -110,10 +110,7 @@ impl<'a> Parser<'a> {
 
     fn keyword(&mut self, keyword: &'static str) -> Result<Position, TextError> {
         let position = self.next.position;
-        match self.accept(keyword)? {
-            true => Ok(position),
-            false => Err(self.unexpected(keyword)),
-        }
+        if self.accept(keyword)? { Ok(position) } else { Err(self.unexpected(keyword)) }
     }
 
     fn bracket(&mut self, bracket: char, expected: &'static str) -> Result<(), TextError> {
@@ -139,10 +136,7 @@ impl<'a> Parser<'a> {
 
     /// Parses `[class NAME]`.
     fn class(&mut self) -> Result<Option<At<&'a str>>, TextError> {
-        match self.accept("class")? {
-            true => self.name("the name of a device class").map(Some),
-            false => Ok(None),
-        }
+        if self.accept("class")? { self.name("the name of a device class").map(Some) } else { Ok(None) }
     }
 
     /// Parses a number without a sign.
@@ -156,10 +150,7 @@ impl<'a> Parser<'a> {
     /// Parses a number with a minus sign.
     fn negative(&mut self, expected: &'static str) -> Result<At<i32>, TextError> {
         let number = self.integer(expected)?;
-        match number.value < 0 {
-            true => Ok(number),
-            false => Err(number.error(Reason::NotNegative(number.value))),
-        }
+        if number.value < 0 { Ok(number) } else { Err(number.error(Reason::NotNegative(number.value))) }
     }
 
     /// Parses a number with an optional minus sign.
@@ -401,9 +392,6 @@ fn is_real(text: &str) -> bool {
 const SHOWN_CHARS: usize = 60;
 
 fn shortened(word: &str) -> String {
-    match word.len() > SHOWN_CHARS {
-        // Words are ASCII.
-        true => format!("{}…", &word[..SHOWN_CHARS]),
-        false => word.to_owned(),
-    }
+    // Words are ASCII.
+    if word.len() > SHOWN_CHARS { format!("{}…", &word[..SHOWN_CHARS]) } else { word.to_owned() }
 }

@@ -50,10 +50,7 @@ pub(super) fn check(map: &CrushMap, steps: &[Step]) -> Result<(), (usize, Reason
             | Step::SetChooseleafStable(_) => {}
         }
     }
-    match has_emitted {
-        true => Ok(()),
-        false => Err((steps.len().saturating_sub(1), Reason::NoEmit)),
-    }
+    if has_emitted { Ok(()) } else { Err((steps.len().saturating_sub(1), Reason::NoEmit)) }
 }
 
 fn choose(map: &CrushMap, working: &mut Working, kind: i32, leaf: bool) -> Result<(), Reason> {

@@ -7,11 +7,6 @@ use cairn_crush::{BucketData, CrushMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Seed of the first random map: `CAIRN_CRUSH_SEED`, or the same in each run. `./test --long` takes new ones.
-pub fn first_seed() -> u64 {
-    std::env::var("CAIRN_CRUSH_SEED").map_or(1, |seed| seed.parse().expect("CAIRN_CRUSH_SEED is a number"))
-}
-
 /// Returns whether crushtool 16.2 may read beyond the items of a bucket, and so map to anything. In a tree without
 /// weight, every descent ends at the last leaf, which is an item only if their number is a power of two.
 pub fn has_undefined_mappings(map: &CrushMap) -> bool {

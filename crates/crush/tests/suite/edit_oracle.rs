@@ -1,4 +1,6 @@
 //! Compares edits of maps with those of `crushtool`, byte for byte.
+//!
+//! Needs: ceph
 
 use crate::crushtool::CrushTool;
 use cairn_crush::build::{ReplicaMode, SimpleRule};

@@ -8,7 +8,7 @@ use crate::random_text::random_text;
 use cairn_core::kit::Rng;
 use std::path::Path;
 
-/// Number of mutants for each target in one run. `CAIRN_FUZZ_ITERATIONS` sets another number.
+/// Number of mutants for each target in one run. `CAIRN_RUNS` sets another number.
 const ITERATIONS: u64 = 30_000;
 
 /// Maximum size of a mutant. Small maps keep an iteration at a few microseconds.
@@ -58,8 +58,7 @@ fn mutate(random: &mut Rng, bytes: &mut Vec<u8>, other: &[u8]) {
 }
 
 fn run(seed: u64, seeds: &[Vec<u8>], body: impl Fn(&[u8])) {
-    let iterations =
-        std::env::var("CAIRN_FUZZ_ITERATIONS").map_or(ITERATIONS, |number| number.parse().unwrap());
+    let iterations = cairn_core::kit::seeds::runs(ITERATIONS);
     println!("seed {seed}, {iterations} iterations over {} seeds", seeds.len());
     let mut random = Rng::new(seed);
     for original in seeds {

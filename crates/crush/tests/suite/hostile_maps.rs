@@ -160,9 +160,10 @@ fn the_number_of_tries_of_a_rule_is_limited() {
     let mut map = sound();
     for indep in [false, true] {
         let num = 4;
-        let choose = match indep {
-            false => Step::ChooseleafFirstn { num, kind: 1 },
-            true => Step::ChooseleafIndep { num, kind: 1 },
+        let choose = if !indep {
+            Step::ChooseleafFirstn { num, kind: 1 }
+        } else {
+            Step::ChooseleafIndep { num, kind: 1 }
         };
         let tries = i32::MAX;
         map.rules.push(rule(vec![

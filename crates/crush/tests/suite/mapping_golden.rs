@@ -21,7 +21,7 @@ fn path(seed: u64) -> PathBuf {
 
 #[test]
 fn mappings_equal_the_recorded_ones() {
-    if std::env::var_os("CAIRN_REWRITE_GOLDENS").is_some() {
+    if std::env::var_os("CAIRN_GOLDEN").is_some() {
         rewrite();
     }
     let mut scratch = Scratch::new();

@@ -1,27 +1,24 @@
 //! Compares mappings with `crushtool --test --show-mappings`, using random maps.
 //!
-//! `CAIRN_CRUSH_SEED=N` takes other maps. `CAIRN_CRUSH_MAPPINGS=N`
-//! sets the number of mappings instead of [`MAPPINGS`]. The long mode is `CAIRN_CRUSH_MAPPINGS=100000000`.
+//! `CAIRN_SEED=N` takes other maps. `CAIRN_RUNS=N`
+//! sets the number of mappings instead of [`MAPPINGS`]. The long mode is `CAIRN_RUNS=100000000`.
 
-use crate::crushtool::{CrushTool, first_seed, has_undefined_mappings};
+use crate::crushtool::{CrushTool, has_undefined_mappings};
 use crate::mappings;
 use crate::random_mapping::random_job;
+use cairn_core::kit::seeds;
 use cairn_crush::{Placer, Scratch, binary, text};
 
 /// Minimum number of mappings compared in one run.
 const MAPPINGS: u64 = 100_000;
 
-fn number(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}")))
-}
-
+// Needs: ceph
 #[test]
 fn mappings_equal_those_of_crushtool() {
     let tool = CrushTool::find();
-    let first_seed = first_seed();
-    let wanted = number("CAIRN_CRUSH_MAPPINGS").unwrap_or(MAPPINGS);
-    println!("CAIRN_CRUSH_SEED={first_seed}");
+    let first_seed = seeds::first(1);
+    let wanted = seeds::runs(MAPPINGS);
+    println!("CAIRN_SEED={first_seed}");
     let (mut seed, mut compared) = (first_seed, 0);
     let mut scratch = Scratch::new();
     while compared < wanted {
@@ -38,7 +35,7 @@ fn mappings_equal_those_of_crushtool() {
         let theirs = String::from_utf8(output.stdout).unwrap();
         let ours = mappings::report(&map, &placer, &job.options(), &mut scratch);
         if let Some(difference) = mappings::first_difference(&ours, &theirs) {
-            panic!("CAIRN_CRUSH_SEED={seed} (ours, crushtool's): {difference:?}\n{}", job.text);
+            panic!("CAIRN_SEED={seed} (ours, crushtool's): {difference:?}\n{}", job.text);
         }
         compared += theirs.lines().count() as u64;
         seed = seed.wrapping_add(1);

@@ -1,4 +1,6 @@
 //! Compares the placement of objects and placement groups with `osdmaptool`.
+//!
+//! Needs: ceph
 
 use crate::osdmaptool::{self, OsdMapTool};
 use cairn_crush::build::{ReplicaMode, SimpleRule};

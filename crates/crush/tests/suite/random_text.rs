@@ -148,9 +148,10 @@ impl Maker {
 
     /// Writes a bucket. `items` are names with weights; an empty weight is left out.
     fn bucket(&mut self, kind: &str, name: &str, items: &[(String, String)]) {
-        let algorithm: &'static str = match self.has_classes {
-            true => ["list", "straw", "straw2", "straw2"][self.random.below(4) as usize],
-            false => ["uniform", "list", "tree", "straw", "straw2"][self.random.below(5) as usize],
+        let algorithm: &'static str = if self.has_classes {
+            ["list", "straw", "straw2", "straw2"][self.random.below(4) as usize]
+        } else {
+            ["uniform", "list", "tree", "straw", "straw2"][self.random.below(5) as usize]
         };
         put!(self, "{kind} {name} {{\n");
         let id = self.next_id;

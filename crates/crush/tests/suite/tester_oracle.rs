@@ -1,8 +1,10 @@
 //! Compares the report of the tester with `crushtool --test`, byte for byte. The mappings are read from
 //! crushtool's own output. So this tests selection, order, counts, expected values and format, but not the
 //! mapper.
+//!
+//! Needs: ceph
 
-use crate::crushtool::{CrushTool, first_seed, has_undefined_mappings};
+use crate::crushtool::{CrushTool, has_undefined_mappings};
 use crate::random_text::random_text;
 use cairn_core::kit::Rng;
 use cairn_crush::tester::{self, Options};
@@ -23,7 +25,7 @@ fn mapping(line: &str) -> Option<(usize, i32, Vec<i32>)> {
 #[test]
 fn reports_are_the_same_byte_for_byte() {
     let tool = CrushTool::find();
-    let start = first_seed();
+    let start = cairn_core::kit::seeds::first(1);
     println!("seeds from {start}");
     for seed in start..start.wrapping_add(FRESH_MAPS) {
         let source = random_text(seed);

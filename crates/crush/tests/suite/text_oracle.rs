@@ -1,11 +1,12 @@
 //! Compares text and binary maps with those of `crushtool` 16.2.15, byte for byte. Recorded maps are always
 //! compared, new random ones only if the tool is installed.
 
-use crate::crushtool::{CrushTool, first_seed};
+use crate::crushtool::CrushTool;
 use crate::random_text::random_text;
+use cairn_core::kit::seeds;
 use cairn_crush::{binary, text};
 
-/// Number of new maps in one run of the test. `CAIRN_CRUSH_MAPS` sets another number.
+/// Number of new maps in one run of the test. `CAIRN_RUNS` sets another number.
 const FRESH_MAPS: u64 = 40;
 
 /// Checks that `text` compiles to `bytes`, and that these decompile to `decompiled`. Both results are from
@@ -41,11 +42,12 @@ fn recorded_maps_are_the_same_byte_for_byte() {
     assert!(count >= 20, "only {count} recorded maps");
 }
 
+// Needs: ceph
 #[test]
 fn fresh_random_maps_are_the_same_byte_for_byte() {
     let tool = CrushTool::find();
-    let maps = std::env::var("CAIRN_CRUSH_MAPS").map_or(FRESH_MAPS, |maps| maps.parse().unwrap());
-    let start = first_seed();
+    let maps = seeds::runs(FRESH_MAPS);
+    let start = seeds::first(1);
     println!("seeds from {start}");
     for seed in start..start.wrapping_add(maps) {
         let source = random_text(seed);

@@ -1,10 +1,10 @@
 //! Compares up sets, acting sets and primaries with `osdmaptool`, on random maps with upmaps and unfinished splits.
 //!
-//! `CAIRN_CRUSH_SEED=N` takes other maps, and `CAIRN_CRUSH_OSD_MAPS=N` sets their number.
+//! Needs: ceph
 
-use crate::crushtool::first_seed;
 use crate::osdmaptool::OsdMapTool;
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_crush::build::{ReplicaMode, SimpleRule};
 use cairn_crush::layout::{Layout, write_upmap};
 use cairn_crush::placement::{self, PgMapping};
@@ -102,8 +102,8 @@ fn shown(osds: &[i32], primary: Option<OsdId>) -> String {
 #[test]
 fn upmaps_and_splits_equal_those_of_osdmaptool() {
     let (tool, mut compared) = (OsdMapTool::find(), 0);
-    let count = std::env::var("CAIRN_CRUSH_OSD_MAPS").map_or(10, |count| count.parse().unwrap());
-    for seed in (0..count).map(|n| first_seed().wrapping_add(n)) {
+    let count = seeds::runs(10);
+    for seed in (0..count).map(|n| seeds::first(1).wrapping_add(n)) {
         let map = random_map(&mut Rng::new(seed));
         tool.write("map", &cairn_ceph::maps::whole(&map));
         let theirs = tool.run(&["map", "--test-map-pgs-dump-all"]);
@@ -118,7 +118,7 @@ fn upmaps_and_splits_equal_those_of_osdmaptool() {
                 shown(&ours.up, ours.up_primary),
                 shown(&ours.acting, ours.acting_primary)
             );
-            assert_eq!(Some(&*line), theirs.next(), "CAIRN_CRUSH_SEED={seed}, {pg}");
+            assert_eq!(Some(&*line), theirs.next(), "CAIRN_SEED={seed}, {pg}");
             compared += 1;
         }
     }

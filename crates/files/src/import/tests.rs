@@ -1,4 +1,6 @@
 //! The files come from the programs with which users make them.
+//!
+//! Needs: archives
 
 mod vms;
 

@@ -42,6 +42,7 @@ fn ask(disk: &File, command: &str) -> String {
     String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
+// Needs: e2fsprogs
 #[test]
 fn files_keep_their_names_owners_and_links() {
     let names = ["a \"b\" c", "<2>", "-f", "back\\slash", "grün", "#", "\""];
@@ -75,6 +76,7 @@ fn files_keep_their_names_owners_and_links() {
     assert!(ask(&disk, "stat /bin").contains("dest: \"/usr/bin\""));
 }
 
+// Needs: e2fsprogs
 #[test]
 fn sparse_files_may_be_longer_than_the_disk() {
     for (format, block) in [
@@ -98,6 +100,7 @@ fn sparse_files_may_be_longer_than_the_disk() {
     }
 }
 
+// Needs: e2fsprogs
 #[test]
 fn a_bad_archive_is_refused_with_its_fault() {
     let [large, huge] = [15 << 20, 17 << 20].map(|len| "x".repeat(len));
@@ -122,6 +125,7 @@ fn a_bad_archive_is_refused_with_its_fault() {
     }
 }
 
+// Needs: e2fsprogs
 #[test]
 fn mutants_of_an_archive_give_only_known_commands() {
     let seed = archive(&[(Symlink, "a\"", "b"), (Link, "c/d", "sbin/init")]);
@@ -133,6 +137,7 @@ fn mutants_of_an_archive_give_only_known_commands() {
     }
 }
 
+// Needs: e2fsprogs
 #[tokio::test]
 async fn the_backup_of_a_container_keeps_its_identity() {
     use crate::vm::tests::{imported, sample};

@@ -183,7 +183,6 @@ pub enum DiskSource {
     },
     /// An RBD image, of any cluster.
     Rbd {
-        /// Name of the pool.
         pool: String,
         /// Name of the image, after its namespace if it has one.
         image: String,

@@ -281,12 +281,10 @@ impl<'a> Parser<'a> {
     fn add_nic(&mut self, key: &str, options: Options<'_>) -> anyhow::Result<()> {
         const MODELS: [&str; 7] = ["virtio", "e1000", "i825", "ne2k", "pcnet", "rtl8139", "vmxnet3"];
         let pair = options.pairs().find(|(key, _)| MODELS.iter().any(|model| key.starts_with(model)));
-        let (model, ip) = match self.vm.is_container {
-            true => (Some("veth"), options),
-            false => (
-                pair.map(|pair| pair.0).or(options.main("model")),
-                self.setting(&key.replace("net", "ipconfig")),
-            ),
+        let (model, ip) = if self.vm.is_container {
+            (Some("veth"), options)
+        } else {
+            (pair.map(|pair| pair.0).or(options.main("model")), self.setting(&key.replace("net", "ipconfig")))
         };
         let addresses = ["ip", "ip6"].into_iter().filter_map(|key| ip.get(key));
         let addresses = addresses.filter(|text| !["dhcp", "auto", "manual"].contains(text));

@@ -17,7 +17,6 @@ use tokio::sync::{RwLock, RwLockWriteGuard};
 
 /// The requests that have succeeded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Traffic {
     pub reads: u64,
     pub writes: u64,

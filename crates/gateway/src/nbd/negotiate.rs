@@ -10,7 +10,6 @@ pub struct ExportInfo {
     pub name: String,
     /// Human-readable description, at most [`STRING_MAX`] bytes.
     pub description: String,
-    /// Size in bytes.
     pub size_bytes: u64,
     /// Whether writes are rejected.
     pub read_only: bool,

@@ -57,7 +57,6 @@ pub mod handshake {
 }
 
 /// Option types.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod option {
     pub const EXPORT_NAME: u32 = 1;
     pub const ABORT: u32 = 2;
@@ -71,7 +70,6 @@ pub mod option {
 }
 
 /// Types of replies to options.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod reply {
     pub const ACK: u32 = 1;
     pub const SERVER: u32 = 2;
@@ -86,7 +84,6 @@ pub mod reply {
 }
 
 /// Types of information about an export.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod info {
     pub const EXPORT: u16 = 0;
     pub const NAME: u16 = 1;
@@ -95,7 +92,6 @@ pub mod info {
 }
 
 /// Transmission flags.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod flag {
     pub const HAS_FLAGS: u16 = 1 << 0;
     pub const READ_ONLY: u16 = 1 << 1;
@@ -110,7 +106,6 @@ pub mod flag {
 }
 
 /// Request types.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod command {
     pub const READ: u16 = 0;
     pub const WRITE: u16 = 1;
@@ -123,7 +118,6 @@ pub mod command {
 }
 
 /// Request flags.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod command_flag {
     pub const FUA: u16 = 1 << 0;
     pub const NO_HOLE: u16 = 1 << 1;
@@ -136,7 +130,6 @@ pub mod command_flag {
 pub const CHUNK_DONE: u16 = 1 << 0;
 
 /// Chunk types.
-#[allow(missing_docs, reason = "the protocol's names")]
 pub mod chunk {
     pub const NONE: u16 = 0;
     pub const OFFSET_DATA: u16 = 1;

@@ -32,7 +32,6 @@ pub enum Violation {
 }
 
 impl Request {
-    /// Decodes the header of a request.
     pub fn decode(header: &[u8; REQUEST_LEN]) -> Result<Self, Violation> {
         let mut bytes = &header[..];
         let magic = bytes.get_u32();

@@ -65,10 +65,8 @@ pub fn features(info: BlockInfo) -> u64 {
         VIRTIO_BLK_F_TOPOLOGY,
         VIRTIO_BLK_F_MQ,
     ];
-    let more: &[u32] = match info.read_only {
-        true => &[VIRTIO_BLK_F_RO],
-        false => &[VIRTIO_BLK_F_DISCARD, VIRTIO_BLK_F_WRITE_ZEROES],
-    };
+    let more: &[u32] =
+        if info.read_only { &[VIRTIO_BLK_F_RO] } else { &[VIRTIO_BLK_F_DISCARD, VIRTIO_BLK_F_WRITE_ZEROES] };
     common.iter().chain(more).map(|bit| 1 << bit).sum()
 }
 

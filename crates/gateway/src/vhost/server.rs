@@ -22,7 +22,6 @@ pub struct Server<D> {
 }
 
 impl<D: BlockDevice> Server<D> {
-    /// Creates the server of a disk.
     pub fn new(disk: D, options: Options) -> Self {
         Server { disk, options, holds: watch::Sender::new(None) }
     }

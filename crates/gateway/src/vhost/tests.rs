@@ -201,9 +201,10 @@ async fn held_requests_migrate_with_their_queue() {
 async fn open_requests_outlast_their_server() {
     for is_killed in [true, false] {
         let mut guest = with_held_writes().await;
-        match is_killed {
-            true => guest.served.task.abort(),
-            false => (guest.served.stop, guest.records) = (None, None),
+        if is_killed {
+            guest.served.task.abort()
+        } else {
+            (guest.served.stop, guest.records) = (None, None);
         }
         assert!(receive(&guest.socket).await.is_none());
         guest.disk.state().is_full = false;

@@ -1,4 +1,6 @@
 //! Tests with the clients that operators use (libnbd, QEMU and fio) against a disk in memory.
+//!
+//! Needs: nbd, qemu-utils
 
 use crate::support::{Memory, Served, UNIT, run, succeed};
 use cairn_gateway::nbd::Listener;
@@ -147,6 +149,7 @@ fn a_read_only_export_is_offered_as_such() {
     assert!(!output.status.success());
 }
 
+// Needs: fio
 #[test]
 fn fio_verifies_every_block_at_depth_over_several_jobs() {
     let served = Served::unix(Memory::new(64 * MIB));

@@ -9,7 +9,7 @@ mod tests;
 
 use crate::limits::{MAX_FEATURES, MAX_MACHINE_BRIDGES, MAX_STATUSES};
 use crate::timing::{LEASE_MS_DEFAULT, LEASE_MS_MAX, RENEWALS_PER_LEASE, SHUTDOWN_ALONE_MAX, UNHANDLED_MAX};
-use crate::{Answer, BootId, Capacity, End, Guest, Incarnation, Order, Renewal, Status, VmName, canary_on};
+use crate::{Answer, BootId, Canary, Capacity, End, Guest, Incarnation, Order, Renewal, Status, VmName};
 use cairn_core::{Core, Now, Steady};
 use cairn_types::{PathProbe, SocketAddrs};
 use probes::Probes;
@@ -31,13 +31,9 @@ pub enum Event {
     /// The leader answered.
     Answer(Answer),
     /// The process of a VM has handled an order.
-    Handled {
-        /// The incarnation.
-        incarnation: Incarnation,
-    },
+    Handled { incarnation: Incarnation },
     /// The state of a VM's process has changed. A process that has disappeared is [`Guest::Ended`].
     Guest {
-        /// The incarnation.
         incarnation: Incarnation,
         /// Its state.
         guest: Guest,
@@ -46,7 +42,6 @@ pub enum Event {
     ShutDown,
     /// What is wrong with a guest has changed. The cause of a failure has to come before its end.
     Status {
-        /// The incarnation.
         incarnation: Incarnation,
         /// All that is wrong with it.
         status: Status,
@@ -61,26 +56,16 @@ pub enum Effect {
     /// Send this to the leading monitor.
     Renew(Renewal),
     /// Start the process of a VM.
-    Spawn {
-        /// The VM.
-        vm: VmName,
-        /// The incarnation.
-        incarnation: Incarnation,
-    },
+    Spawn { vm: VmName, incarnation: Incarnation },
     /// Pass an order and the end of the lease on to the process of a VM.
     Tell {
-        /// The incarnation.
         incarnation: Incarnation,
-        /// The order.
         order: Order,
         /// The end of the lease, by the machine's clock.
         until: Steady,
     },
     /// Kill the process of a VM, which hangs, and its guest with it.
-    Kill {
-        /// The incarnation.
-        incarnation: Incarnation,
-    },
+    Kill { incarnation: Incarnation },
     /// Probe the network path to an OSD.
     Probe(SocketAddrs),
 }
@@ -114,7 +99,7 @@ impl Agent {
         Agent {
             boot,
             capacity,
-            has_found: canary_on!(ReportBeforeFound),
+            has_found: Canary::ReportBeforeFound.is_on(),
             has_vms: true,
             lease: Duration::from_millis(LEASE_MS_DEFAULT),
             until: Steady(0),
@@ -149,7 +134,7 @@ impl Agent {
     /// its VMs have ended and that no other guest waits for them, or have not answered for so long that nobody shuts
     /// guests down.
     pub fn may_stop(&self, now: Steady) -> bool {
-        let needs_release = self.needs_lease() && !canary_on!(StorageStopsFirst);
+        let needs_release = self.needs_lease() && !Canary::StorageStopsFirst.is_on();
         (self.guests.is_empty() && (self.is_released || !needs_release))
             || now >= self.until + SHUTDOWN_ALONE_MAX
     }
@@ -220,7 +205,7 @@ impl Agent {
         self.first_version.get_or_insert(answer.version);
         self.is_released = self.shuts_down && answer.may_stop;
         self.lease = Duration::from_millis(answer.lease_ms.min(LEASE_MS_MAX));
-        let from = if canary_on!(LeaseFromAnswer) { now } else { answer.sent };
+        let from = if Canary::LeaseFromAnswer.is_on() { now } else { answer.sent };
         self.until = self.until.max(from + self.lease);
         // Nobody asks for these any more.
         self.guests.retain(|incarnation, guest| answer.orders.contains_key(incarnation) || !has_ended(guest));

@@ -10,7 +10,7 @@
 mod tests;
 
 use crate::timing::{PRESS_AGAIN, SHUTDOWN_MAX, SWITCH_MAX};
-use crate::{End, Guest, Order, canary_on};
+use crate::{Canary, End, Guest, Order};
 use cairn_core::{Core, Now, Steady};
 use std::time::Duration;
 
@@ -198,7 +198,7 @@ impl Guard {
         if may_return && (is_overdue || self.order != Order::Send || !self.has_fence) {
             self.ask_back(effects);
         }
-        if canary_on!(ThawWithoutAsking) && self.state == State::Frozen && now >= self.until + SECOND {
+        if Canary::ThawWithoutAsking.is_on() && self.state == State::Frozen && now >= self.until + SECOND {
             self.until = now + 3 * SECOND;
             return self.thaw(effects);
         }
@@ -248,7 +248,7 @@ impl Guard {
             return;
         }
         let kill_at = *self.kill_at.get_or_insert(now + self.patience);
-        let is_due = self.press_at.is_none_or(|at| at <= now && !canary_on!(PressOnce));
+        let is_due = self.press_at.is_none_or(|at| at <= now && !Canary::PressOnce.is_on());
         if self.state == State::Running && is_due && now < kill_at {
             self.press_at = Some(now + PRESS_AGAIN);
             effects.push(Effect::ShutDown);
@@ -259,9 +259,10 @@ impl Guard {
     fn ask_back(&mut self, effects: &mut Vec<Effect>) {
         (self.state, self.return_at) = (State::Returning, None);
         effects.push(Effect::Freeze);
-        match canary_on!(ReturnWithoutAsking) {
-            true => self.returned(true, effects),
-            false => effects.push(Effect::Return),
+        if Canary::ReturnWithoutAsking.is_on() {
+            self.returned(true, effects)
+        } else {
+            effects.push(Effect::Return)
         }
     }
 
@@ -312,7 +313,7 @@ impl Core for Guard {
         let now = now.steady;
         match event {
             Event::Tick => {}
-            Event::Fence { is_intact } => self.has_fence = is_intact || canary_on!(RunUnfenced),
+            Event::Fence { is_intact } => self.has_fence = is_intact || Canary::RunUnfenced.is_on(),
             Event::Order { order, until } => {
                 let (order, patience) = match order {
                     Order::ShutDownWithin(seconds) => (Order::ShutDown, seconds * SECOND),
@@ -331,7 +332,7 @@ impl Core for Guard {
                 }
             }
             Event::Received if self.state == State::Receiving => {
-                let is_asked = !canary_on!(RunWithoutTakingOver);
+                let is_asked = !Canary::RunWithoutTakingOver.is_on();
                 self.state = if is_asked { State::Received } else { State::Registered };
             }
             Event::Sent(percent) if self.state == State::Running && self.sending == Sending::Yes => {
@@ -352,10 +353,13 @@ impl Core for Guard {
                 }
             }
             Event::Returned { is_accepted } => self.returned(is_accepted, effects),
-            Event::Registered { is_accepted } if self.state == State::Registering => match is_accepted {
-                true => self.state = State::Registered,
-                false => self.enter(State::Ended, Guest::Ended(End::Killed), effects),
-            },
+            Event::Registered { is_accepted } if self.state == State::Registering => {
+                if is_accepted {
+                    self.state = State::Registered
+                } else {
+                    self.enter(State::Ended, Guest::Ended(End::Killed), effects)
+                }
+            }
             Event::Started if self.state == State::Starting => {
                 if now < self.until && self.has_fence {
                     effects.extend([Effect::Admit { until: self.until }, Effect::Announce]);
@@ -380,7 +384,7 @@ impl Core for Guard {
 
     fn next_wakeup(&self) -> Option<Steady> {
         let lease_end = (self.state == State::Running).then_some(self.until);
-        let canary = canary_on!(ThawWithoutAsking) && self.state == State::Frozen;
+        let canary = Canary::ThawWithoutAsking.is_on() && self.state == State::Frozen;
         [lease_end, self.kill_at, self.return_at, canary.then(|| self.until + SECOND)]
             .into_iter()
             .flatten()

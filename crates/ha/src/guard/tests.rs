@@ -137,9 +137,10 @@ fn a_guest_that_was_handed_over_goes_on_only_if_the_monitors_agree() {
         assert_eq!(driver.handle(Event::NotSent), [Effect::Freeze, Effect::Return]);
         assert_eq!(order(&mut driver, Order::Keep), [], "it has to be the answer to its question");
         let effects = driver.handle(Event::Returned { is_accepted });
-        match is_accepted {
-            true => assert!(effects.contains(&Effect::Thaw)),
-            false => assert_eq!(effects, [Effect::Silence, Effect::Kill]),
+        if is_accepted {
+            assert!(effects.contains(&Effect::Thaw))
+        } else {
+            assert_eq!(effects, [Effect::Silence, Effect::Kill])
         }
     }
 }

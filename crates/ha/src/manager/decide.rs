@@ -9,8 +9,8 @@ use crate::timing::{
     SHUTDOWN_MOVE_MAX, SHUTDOWN_MOVES_MAX, STABLE_AFTER, lease_end,
 };
 use crate::{
-    End, Guest, Halt, Incarnation, Leave, Machines, NoPlace, Phase, Placement, Reason, Requested, Restart,
-    Rule, State, Step, Vm, VmName, canary_on,
+    Canary, End, Guest, Halt, Incarnation, Leave, Machines, NoPlace, Phase, Placement, Reason, Requested,
+    Restart, Rule, State, Step, Vm, VmName,
 };
 use cairn_core::{Now, Steady};
 use cairn_types::{HostName, Timestamp};
@@ -121,7 +121,7 @@ impl Manager {
     fn plan(&mut self, state: &State, machines: &Machines, now: Steady) {
         let is_settled = self.is_settled(now);
         for (name, node) in &mut self.nodes {
-            if !node.is_to_be_left() || canary_on!(PlanNotFollowed) {
+            if !node.is_to_be_left() || Canary::PlanNotFollowed.is_on() {
                 node.plan = None;
             } else if node.plan.is_none() && is_settled {
                 let plan = whatif(state, machines, name).into_iter();
@@ -308,7 +308,7 @@ impl Manager {
             return;
         }
         let mut choice = self.choose(&draft.state, machines, name, &vm, now);
-        if canary_on!(FenceWithoutPlace) {
+        if Canary::FenceWithoutPlace.is_on() {
             choice = choice.or_else(|why| vm.placement.node.clone().ok_or(why));
         }
         draft.add(match choice {
@@ -445,7 +445,7 @@ impl Manager {
         };
         let refuge =
             || self.planned(state, machines, name, true).map_or_else(|| elsewhere(machines, true), Ok);
-        let is_urgent = self.is_shutting_down(node) && !canary_on!(MaintenanceHidesShutdown);
+        let is_urgent = self.is_shutting_down(node) && !Canary::MaintenanceHidesShutdown.is_on();
         if self.is_in_maintenance(node) && (way == Leave::Stop || !is_urgent) {
             let on = refuge().ok();
             return (way == Leave::Stop || on.is_some()).then(|| (Reason::Maintenance(node.clone()), on));

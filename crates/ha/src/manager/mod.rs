@@ -22,8 +22,8 @@ pub use storage::Storage;
 use crate::limits::{MAX_FEATURES, MAX_GUESTS, MAX_MACHINE_BRIDGES, MAX_PROBED, MAX_STATUSES, check_bridges};
 use crate::timing::{PROPOSE_AGAIN, lease_end};
 use crate::{
-    Answer, Batch, BootId, Capacity, Guest, Incarnation, Machines, Renewal, State, Status, Step, VmName,
-    canary_on,
+    Answer, Batch, BootId, Canary, Capacity, Guest, Incarnation, Machines, Renewal, State, Status, Step,
+    VmName,
 };
 use cairn_core::{Core, Now, Steady};
 use cairn_types::{HostName, PoolId, SocketAddrs};
@@ -62,7 +62,6 @@ pub enum Effect {
     Answer {
         /// The machine.
         to: HostName,
-        /// The answer.
         answer: Answer,
     },
 }
@@ -203,7 +202,7 @@ impl Manager {
 
     fn add_node(&mut self, now: Steady, name: HostName) {
         let wait = lease_end(self.state.longest_lease_ms());
-        let until = if canary_on!(LeaderCountsOn) { now } else { now + wait };
+        let until = if Canary::LeaderCountsOn.is_on() { now } else { now + wait };
         let node = Node {
             is_member: false,
             in_maintenance: false,
@@ -231,7 +230,7 @@ impl Manager {
 
     /// Whether decisions of earlier leaders are void: the state has a batch of this one.
     fn is_in_office(&self) -> bool {
-        self.state.term == self.term || canary_on!(AnswerBeforeOffice)
+        self.state.term == self.term || Canary::AnswerBeforeOffice.is_on()
     }
 
     fn applied(&mut self, now: Steady, state: State, effects: &mut Vec<Effect>) {

@@ -3,7 +3,7 @@
 use super::{Effect, Manager, Reach};
 use crate::limits::MAX_CONFIRMATIONS;
 use crate::timing::{STARTS_AT_ONCE, lease_end};
-use crate::{Answer, Assignment, Incarnation, Order, Phase, Requested, Vm, canary_on};
+use crate::{Answer, Assignment, Canary, Incarnation, Order, Phase, Requested, Vm};
 use cairn_core::Steady;
 use cairn_types::HostName;
 use cairn_types::Level;
@@ -14,16 +14,16 @@ impl Manager {
     /// Answers the newest renewal of a machine, and so extends its lease. May be repeated.
     pub(super) fn answer(&mut self, now: Steady, name: &HostName, effects: &mut Vec<Effect>) {
         let moves = self.proposal.as_ref().is_some_and(|proposal| proposal.leaves.contains(name));
-        if !self.is_in_office() || (moves && !canary_on!(AnswerWhileMoving)) {
+        if !self.is_in_office() || (moves && !Canary::AnswerWhileMoving.is_on()) {
             return;
         }
         self.boots.follow(&self.state, now);
         let orders = self.orders(name, now);
         let (level, may_stop) = (Level::OLDEST_RUNNING, self.may_stop(name, now));
         let lease_ms = self.state.lease_ms;
-        let wait = if canary_on!(StartBeforeLeaseEnds) {
+        let wait = if Canary::StartBeforeLeaseEnds.is_on() {
             lease_end(lease_ms) / 2
-        } else if canary_on!(DriftIgnored) {
+        } else if Canary::DriftIgnored.is_on() {
             Duration::from_millis(lease_ms)
         } else {
             lease_end(lease_ms)

@@ -2,7 +2,7 @@
 
 use super::{Manager, Node};
 use crate::timing::{LINGER, LINGER_IF_NEEDED, SHUTDOWN_MAX};
-use crate::{Order, Step, Vm, canary_on};
+use crate::{Canary, Order, Step, Vm};
 use cairn_core::Steady;
 use cairn_types::HostName;
 
@@ -40,10 +40,10 @@ impl Manager {
     }
 
     pub(super) fn order_to_shut_down(&self, vm: &Vm) -> Order {
-        if self.spares(vm) && !canary_on!(CutUnasked) {
+        if self.spares(vm) && !Canary::CutUnasked.is_on() {
             return Order::ShutDownWithin(NEVER_S);
         }
-        let restores = vm.placement.was_spared() && !canary_on!(SparedForEver);
+        let restores = vm.placement.was_spared() && !Canary::SparedForEver.is_on();
         let default = restores.then_some(SHUTDOWN_MAX.as_secs() as u32);
         self.timeout_s(vm).or(default).map_or(Order::ShutDown, Order::ShutDownWithin)
     }

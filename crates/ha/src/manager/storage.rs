@@ -4,7 +4,7 @@
 use super::{Manager, Node};
 use crate::placement::whatif;
 use crate::timing::CUT_OFF_AFTER;
-use crate::{Guest, Halt, Incarnation, NoPlace, State, VmName, canary_on};
+use crate::{Canary, Guest, Halt, Incarnation, NoPlace, State, VmName};
 use cairn_core::Steady;
 use cairn_types::{HostName, PoolId, SocketAddrs};
 use std::collections::BTreeSet;
@@ -68,7 +68,7 @@ impl Manager {
             let mut guests = self.recent(node, now).into_iter().flat_map(|heard| heard.guests.keys());
             matches!(node.reach, Reach::Partial(_) | Reach::Evicted) || guests.any(|guest| node.waits(*guest))
         };
-        self.wants_probes = !canary_on!(StorageIgnored) && self.members().any(is_in_doubt);
+        self.wants_probes = !Canary::StorageIgnored.is_on() && self.members().any(is_in_doubt);
 
         let cut_off = self.nodes.iter().filter(|(_, node)| node.is_cut_off(now));
         let verdicts: Vec<_> =
@@ -85,7 +85,7 @@ impl Manager {
 
     fn must_evict(&self, state: &State, name: &HostName, now: Steady) -> bool {
         let (node, mut refuges) = (&self.nodes[name], self.machines(now));
-        refuges.retain(|name, _| self.nodes[name].reach == Reach::All || canary_on!(EvictWithoutRefuge));
+        refuges.retain(|name, _| self.nodes[name].reach == Reach::All || Canary::EvictWithoutRefuge.is_on());
         let gains = |(vm, place): (VmName, Result<HostName, NoPlace>)| {
             let vm = &state.vms[&vm];
             (node.reach == Reach::Evicted || node.waits(vm.placement.incarnation))

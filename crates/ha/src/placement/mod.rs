@@ -7,7 +7,7 @@ mod tests;
 pub(crate) use plan::{Planner, after_relocations, is_waiting};
 pub use plan::{unprotected, whatif};
 
-use crate::{Feature, Host, Note, Phase, RuleId, State, Vm, VmName, canary_on};
+use crate::{Canary, Feature, Host, Note, Phase, RuleId, State, Vm, VmName};
 use cairn_types::{HostName, PoolId, Since, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -200,7 +200,7 @@ fn choose_under(
 }
 
 fn flaws_of(capacity: &Capacity) -> Option<&Host> {
-    capacity.host.as_ref().filter(|_| !canary_on!(FlawsIgnored))
+    capacity.host.as_ref().filter(|_| !Canary::FlawsIgnored.is_on())
 }
 
 /// What would be worse for a VM on this machine than where it is.
@@ -268,7 +268,7 @@ fn obstacle(
     if let Some(bridge) = vm.spec.bridges.difference(&capacity.bridges).next() {
         return Some(NoPlace::Bridge(bridge.clone()));
     }
-    let host = capacity.host.as_ref().filter(|_| !canary_on!(FeaturesIgnored));
+    let host = capacity.host.as_ref().filter(|_| !Canary::FeaturesIgnored.is_on());
     if let Some(feature) = host.and_then(|host| vm.spec.needs.difference(&host.features).next()) {
         return Some(NoPlace::Feature(feature.clone()));
     }

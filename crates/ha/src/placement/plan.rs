@@ -1,7 +1,7 @@
 //! Where VMs start, and where they would if their machine were lost. The manager and the plans use one function.
 
 use super::{Candidates, Load, Machines, NoPlace, choose_under, load};
-use crate::{End, Phase, Restart, State, Step, Vm, VmName, canary_on};
+use crate::{Canary, End, Phase, Restart, State, Step, Vm, VmName};
 use cairn_types::{HostName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ impl<'a> Planner<'a> {
             let choice = start(&state, &left, &used, vm);
             if let Ok(on) = choice.clone().or_else(NoPlace::last_resort) {
                 let Vm { spec, placement, .. } = &self.state.vms[vm];
-                if !canary_on!(MemoryPlannedTwice) {
+                if !Canary::MemoryPlannedTwice.is_on() {
                     *used.entry(on.clone()).or_default() += spec.memory_mib;
                 }
                 state.step(&Step::Place { vm: vm.clone(), after: placement.incarnation, on }, Timestamp(0));

@@ -3,7 +3,7 @@
 use super::{Phase, Placement, Reason, Requested, Rule, Shutdown, Spec, State, Vm};
 use crate::limits::{MAX_FENCED, MAX_VMS};
 use crate::timing::{LEASE_MS_MAX, LEASE_MS_MIN, SHUTDOWN_S_MAX};
-use crate::{Incarnation, Moment, Refusal, RuleId, VmName, canary_on};
+use crate::{Canary, Incarnation, Moment, Refusal, RuleId, VmName};
 use cairn_types::{HostName, Level, SessionId, Timestamp, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,43 +13,31 @@ use std::collections::BTreeSet;
 pub enum Command {
     /// Adds a VM. It is stopped.
     Create {
-        /// Name of the VM.
         vm: VmName,
         /// What placement has to know of it.
         spec: Spec,
     },
     /// Changes what placement has to know of a VM.
     Set {
-        /// Name of the VM.
         vm: VmName,
         /// The new value of everything.
         spec: Spec,
     },
     /// Removes a VM that is stopped, also from its rules.
-    Remove {
-        /// Name of the VM.
-        vm: VmName,
-    },
+    Remove { vm: VmName },
     /// Starts a VM and keeps it running. Earlier failures are forgotten.
-    Start {
-        /// Name of the VM.
-        vm: VmName,
-    },
+    Start { vm: VmName },
     /// Stops a VM.
     Stop {
-        /// Name of the VM.
         vm: VmName,
         /// Whether its operating system is not asked to shut down first.
         at_once: bool,
     },
-    /// Adds a rule.
     AddRule {
-        /// The rule.
         rule: Rule,
         /// Whether VMs may be moved because of it. Otherwise it is rejected with their names.
         accepts_moves: bool,
     },
-    /// Removes a rule.
     RemoveRule {
         /// Number of the rule.
         rule: RuleId,
@@ -64,36 +52,28 @@ pub enum Command {
     ///
     /// A process that has received a running guest takes the VM over with this.
     Register {
-        /// Name of the VM.
         vm: VmName,
         /// Its machine.
         node: HostName,
         /// Incarnation of the process.
         incarnation: Incarnation,
-        /// The session.
         session: SessionId,
     },
     /// Moves a VM to another machine while it runs, with those that run together with it.
     Migrate {
-        /// Name of the VM.
         vm: VmName,
         /// The machine. [`placement::destination`](crate::placement::destination) chooses one.
         to: HostName,
     },
     /// Ends the move of a VM. It stays where it is, unless it has been taken over already.
-    Stay {
-        /// Name of the VM.
-        vm: VmName,
-    },
+    Stay { vm: VmName },
     /// The process on the machine to which a VM moves waits for the guest.
     Listen {
-        /// Name of the VM.
         vm: VmName,
         /// The machine of the process.
         node: HostName,
         /// Incarnation of the process.
         incarnation: Incarnation,
-        /// Its session.
         session: SessionId,
         /// TCP port at which it waits.
         port: u16,
@@ -101,7 +81,6 @@ pub enum Command {
     /// The process of a VM could not send its guest away. The guest must not go on before this is accepted if it
     /// was stopped for the move.
     Return {
-        /// Name of the VM.
         vm: VmName,
         /// Its machine.
         node: HostName,
@@ -137,7 +116,6 @@ fn check_timeout(found_s: u32) -> Result<u32, Refusal> {
 /// The result of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Done {
-    /// It is done.
     Ok,
     /// The rule has this number.
     Rule(RuleId),
@@ -283,7 +261,7 @@ impl State {
         let placement = &mut self.vm_mut(name)?.placement;
         let is_over = placement.incarnation != incarnation || placement.occupies() != Some(node);
         let is_taken = placement.session.is_some_and(|known| known != session);
-        if (is_over || is_taken) && !canary_on!(RegisterLate) {
+        if (is_over || is_taken) && !Canary::RegisterLate.is_on() {
             return Err(Refusal::Over { vm: name.clone(), incarnation });
         }
         if placement.session.replace(session).is_none() {

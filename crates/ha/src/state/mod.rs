@@ -32,9 +32,7 @@ const RULES_LOST_MAX: u32 = 1 << 10;
 /// A process that may still exist, although its incarnation is over.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fence {
-    /// Its VM.
     pub vm: VmName,
-    /// Its incarnation.
     pub incarnation: Incarnation,
     /// The machine that has to confirm that it is gone.
     pub node: HostName,

@@ -44,9 +44,10 @@ impl Rule {
         if self.vms().len() < least || nodes == 0 {
             return Err(Refusal::TooSmall { least });
         }
-        match self.vms().len().max(nodes) <= MAX_MEMBERS {
-            true => Ok(()),
-            false => Err(Refusal::TooMany { what: "members of a rule", limit: MAX_MEMBERS }),
+        if self.vms().len().max(nodes) <= MAX_MEMBERS {
+            Ok(())
+        } else {
+            Err(Refusal::TooMany { what: "members of a rule", limit: MAX_MEMBERS })
         }
     }
 }
@@ -159,10 +160,7 @@ impl State {
             self.check_feasible(vm, nodes)?;
         }
         let moved: Vec<VmName> = rule.vms().iter().filter(|vm| self.moves(vm)).cloned().collect();
-        match moved.is_empty() || accepts_moves {
-            true => Ok(id),
-            false => Err(Refusal::WouldMove { vms: moved }),
-        }
+        if moved.is_empty() || accepts_moves { Ok(id) } else { Err(Refusal::WouldMove { vms: moved }) }
     }
 
     /// Takes a VM out of all rules, and drops those that have too few VMs then.
@@ -174,9 +172,10 @@ impl State {
                 Rule::Together(vms) | Rule::Apart(vms) => (vms, 2),
             };
             vms.remove(vm);
-            match vms.len() < least {
-                true => self.rules.remove(id),
-                false => self.rules.insert(*id, rule),
+            if vms.len() < least {
+                self.rules.remove(id)
+            } else {
+                self.rules.insert(*id, rule)
             };
         }
     }
@@ -188,9 +187,10 @@ impl State {
             let mut rule = rule.clone();
             let Rule::Nodes { nodes, is_strict, .. } = &mut rule else { continue };
             if nodes.remove(node).is_some() {
-                match nodes.is_empty() && !*is_strict {
-                    true => self.rules.remove(id),
-                    false => self.rules.insert(*id, rule),
+                if nodes.is_empty() && !*is_strict {
+                    self.rules.remove(id)
+                } else {
+                    self.rules.insert(*id, rule)
                 };
                 self.version += 1;
             }

@@ -3,7 +3,7 @@
 use super::{Fence, State};
 use crate::limits::MAX_FENCED;
 use crate::{
-    End, Incarnation, Moment, NoPlace, Note, Phase, Placement, Reason, Requested, Restart, VmName, canary_on,
+    Canary, End, Incarnation, Moment, NoPlace, Note, Phase, Placement, Reason, Requested, Restart, VmName,
 };
 use cairn_types::{HostName, SessionId, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
@@ -28,14 +28,12 @@ pub enum Step {
     /// The machine of a VM is lost. Nothing is fenced yet: if it returns before there is another place, the
     /// VM goes on there.
     Lost {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
     },
     /// Fences the newest incarnation of a VM, and makes the next one on this machine.
     Place {
-        /// The VM.
         vm: VmName,
         /// The incarnation to replace.
         after: Incarnation,
@@ -44,7 +42,6 @@ pub enum Step {
     },
     /// Records what a VM waits for.
     Wait {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
@@ -53,21 +50,18 @@ pub enum Step {
     },
     /// A VM runs.
     Started {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
     },
     /// A guest stood still, because the lease of its machine was over. It is about to go on.
     Frozen {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
     },
     /// The process of a VM is gone.
     Ended {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
@@ -76,32 +70,25 @@ pub enum Step {
     },
     /// A VM is shut down in order to start on another machine.
     Leave {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
-        /// The reason.
         why: Reason,
     },
     /// A VM has run for long enough to forget its failures.
     Settled {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
     },
     /// The machine of a VM that is to be stopped is lost. Its session is fenced, and it counts as stopped.
     Abandon {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
     },
     /// The machine has confirmed that the process with this session is gone.
-    Gone {
-        /// The session.
-        session: SessionId,
-    },
+    Gone { session: SessionId },
     /// No machine holds a lease of the former length any more.
     LeaseSettled {
         /// The former length.
@@ -109,25 +96,21 @@ pub enum Step {
     },
     /// A VM begins to move to another machine while it runs.
     Migrate {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
         /// The machine.
         on: HostName,
-        /// The reason.
         why: Reason,
     },
     /// The process to which a VM is moving is gone, or its machine is lost.
     NotMoved {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation, which goes on.
         incarnation: Incarnation,
     },
     /// A part of the memory of a VM that moves was sent.
     Sent {
-        /// The VM.
         vm: VmName,
         /// Its newest incarnation.
         incarnation: Incarnation,
@@ -295,7 +278,7 @@ impl State {
             return None;
         }
         self.last_incarnation = incarnation;
-        if !canary_on!(PlaceWithoutFence) {
+        if !Canary::PlaceWithoutFence.is_on() {
             self.fence(name, &before);
         }
         Some(())

@@ -447,7 +447,6 @@ impl Placement {
     }
 }
 
-/// A VM.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Vm {
     /// What placement has to know of it.

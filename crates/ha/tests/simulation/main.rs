@@ -1,6 +1,4 @@
 //! The manager, agents and guards together, under faults. See docs/internals/ha.md.
-//!
-//! `CAIRN_HA_SEEDS=N` runs more seeds, from `CAIRN_HA_FIRST=N` on. `CAIRN_HA_SEED=N` runs one, with its trace.
 
 mod clock;
 mod disks;
@@ -16,6 +14,7 @@ mod storage;
 mod stories;
 mod world;
 
+use cairn_core::kit::seeds;
 use cairn_ha::Canary;
 use plan::{Outcome, Profile};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,20 +23,16 @@ use std::time::{Duration, Instant};
 /// Seeds within which each canary must be found.
 const CANARY_SEEDS: u64 = 1_000;
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
-}
-
 /// Runs seeds on all processors and sums up.
 fn run_seeds(profile: Profile, seeds: u64) {
     let threads = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
-    let (started, first) = (Instant::now(), number("CAIRN_HA_FIRST").unwrap_or(1));
+    let (started, first) = (Instant::now(), seeds::first(1));
     let run = |thread: u64| {
         let mut sum = [0; 3];
         for seed in (first + thread..first + seeds).step_by(threads as usize) {
             let Outcome { failure, faults, writes, moves } = plan::run(seed, profile, false);
             if let Some(what) = failure {
-                panic!("seed {seed}: {what}\nreplay with CAIRN_HA_SEED={seed} and --no-capture");
+                panic!("seed {seed}: {what}\nreplay with CAIRN_SEED={seed} CAIRN_TRACE=1 and --no-capture");
             }
             sum = [sum[0] + faults, sum[1] + writes, sum[2] + moves];
         }
@@ -56,10 +51,10 @@ fn run_seeds(profile: Profile, seeds: u64) {
 }
 
 fn run_or_replay(profile: Profile, seeds: u64) {
-    match number("CAIRN_HA_SEED") {
-        Some(seed) => assert_eq!(plan::run(seed, profile, true).failure, None),
-        None => run_seeds(profile, number("CAIRN_HA_SEEDS").unwrap_or(seeds)),
+    if seeds::is_replay() {
+        return assert_eq!(plan::run(seeds::first(1), profile, seeds::is_traced()).failure, None);
     }
+    run_seeds(profile, seeds::runs(seeds));
 }
 
 #[test]
@@ -112,7 +107,7 @@ fn the_simulation_finds_every_canary() {
 
 #[test]
 fn a_vm_runs_elsewhere_within_seconds() {
-    let seeds = number("CAIRN_HA_SEEDS").unwrap_or(300);
+    let seeds = seeds::runs(300);
     for leads in [false, true] {
         let mut times: Vec<Duration> = (1..=seeds).map(|seed| plan::failover(seed, leads)).collect();
         times.sort();

@@ -56,12 +56,13 @@ impl World {
                     self.after(10_000, Event::ToAgent { machine: index, event });
                 }
                 agent::Effect::Tell { incarnation, order, until } => {
-                    let event = match Canary::LeaseAsDuration.is_on() {
-                        true => guard::Event::Order {
+                    let event = if Canary::LeaseAsDuration.is_on() {
+                        guard::Event::Order {
                             order,
                             until: Steady(until.since(clock.at(now)).as_micros() as u64),
-                        },
-                        false => guard::Event::Order { order, until },
+                        }
+                    } else {
+                        guard::Event::Order { order, until }
                     };
                     self.line.after_us(20, Event::ToGuard { machine: index, incarnation, event });
                 }
@@ -192,13 +193,11 @@ impl World {
         // The writes of a guest that has arrived wait for the lock, and not the guest.
         let has_arrived = process.has_seen.is_some();
         let can_start = self.acts(machine, incarnation).is_some();
-        match can_start && (has_arrived || self.reaches_disks(machine) && self.disks.lock(&vm, session, now))
-        {
-            true => {
-                let after = self.draw(self.speed.start_us);
-                self.line.after_us(after, Event::Up { machine, incarnation });
-            }
-            false => self.after(200_000, Event::Start { machine, incarnation }),
+        if can_start && (has_arrived || self.reaches_disks(machine) && self.disks.lock(&vm, session, now)) {
+            let after = self.draw(self.speed.start_us);
+            self.line.after_us(after, Event::Up { machine, incarnation });
+        } else {
+            self.after(200_000, Event::Start { machine, incarnation })
         }
     }
 
@@ -244,17 +243,14 @@ impl World {
         if !self.machines[machine].vms.contains_key(&write.incarnation) {
             return;
         }
-        match self.acts(machine, write.incarnation).is_some() && self.reaches_disks(machine) {
-            true => {
-                // Most writes are quick. Some were sent long ago when they arrive.
-                let slow = self.rng.permille(20);
-                let delay = self.draw(if slow { (1_000, 5_000_000) } else { (100, 2_000) });
-                self.line.after_us(delay, Event::Arrives { machine, write });
-            }
-            false => {
-                self.note_wait(machine, write.incarnation, true);
-                self.after(1_000_000, Event::Sends { machine, write });
-            }
+        if self.acts(machine, write.incarnation).is_some() && self.reaches_disks(machine) {
+            // Most writes are quick. Some were sent long ago when they arrive.
+            let slow = self.rng.permille(20);
+            let delay = self.draw(if slow { (1_000, 5_000_000) } else { (100, 2_000) });
+            self.line.after_us(delay, Event::Arrives { machine, write });
+        } else {
+            self.note_wait(machine, write.incarnation, true);
+            self.after(1_000_000, Event::Sends { machine, write });
         }
     }
 

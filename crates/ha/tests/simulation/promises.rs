@@ -1,12 +1,13 @@
 //! Takes the cluster at its word: loses a machine when health is OK, stops one when that is called safe, and shuts all
 //! of them down.
 
+use super::CANARY_SEEDS;
 use super::faults::Fault;
 use super::hosts::{Service, bridges, features};
 use super::plan::{finish, prepare, rules, vm};
 use super::world::{Event, Speed, World, name};
-use super::{CANARY_SEEDS, number};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_ha::health::{problems, stop_risks};
 use cairn_ha::{Canary, Command, Halt, Leave, Restart, Spec, Vm, VmName};
 use cairn_types::PoolId;
@@ -221,15 +222,15 @@ fn run(seed: u64, trials: &[Trial], trace: bool, tried: &mut BTreeMap<&'static s
 #[test]
 fn health_and_safe_to_stop_keep_their_promises() {
     let mut tried = BTreeMap::new();
-    if let Some(seed) = number("CAIRN_HA_SEED") {
-        return assert_eq!(run(seed, MIXED, true, &mut tried), None);
+    if seeds::is_replay() {
+        return assert_eq!(run(seeds::first(1), MIXED, seeds::is_traced(), &mut tried), None);
     }
-    let (first, seeds) = (number("CAIRN_HA_FIRST").unwrap_or(1), number("CAIRN_HA_SEEDS").unwrap_or(100));
+    let (first, seeds) = (seeds::first(1), seeds::runs(100));
     let failed = (first..first + seeds)
         .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, MIXED, false, &mut tried)?)));
     let failed: Vec<String> = failed.take(10).collect();
     println!("{seeds} seeds from {first} on: {tried:?}");
-    assert!(failed.is_empty(), "{failed:#?}\nreplay with CAIRN_HA_SEED and --no-capture");
+    assert!(failed.is_empty(), "{failed:#?}\nreplay with CAIRN_SEED and --no-capture");
     assert!(tried.len() == 7 && tried.values().all(|count| *count > seeds / 10), "some cases are too rare");
 }
 

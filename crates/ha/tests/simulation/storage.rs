@@ -2,6 +2,7 @@
 
 use super::world::{Event, STORAGE, Speed, World, name};
 use cairn_core::kit::network::HostId;
+use cairn_core::kit::seeds;
 use cairn_ha::manager::{self, Storage};
 use cairn_ha::{Canary, Command, Halt, Incarnation, Spec, Status, VmName, agent};
 use cairn_types::{PathFault, PathProbe, PoolId, SocketAddrs};
@@ -46,7 +47,7 @@ impl World {
 fn run(seed: u64) -> Result<(), String> {
     let machines = 3 + seed as usize % 3;
     let speed = Speed { commit_us: (1_000, 50_000), start_us: (100_000, 1_000_000) };
-    let mut world = World::new(seed, machines, 65_536, speed, std::env::var("CAIRN_HA_TRACE").is_ok());
+    let mut world = World::new(seed, machines, 65_536, speed, seeds::is_traced());
     let wait = |world: &mut World, s| {
         world.run_until(world.now() + Duration::from_secs(s));
         world.failure.clone().map_or(Ok(()), Err)
@@ -98,8 +99,7 @@ fn run(seed: u64) -> Result<(), String> {
 
 #[test]
 fn a_vm_moves_once_to_where_it_can_write_and_otherwise_stays() {
-    let first = super::number("CAIRN_HA_FIRST").unwrap_or(1);
-    for seed in first..first + super::number("CAIRN_HA_SEEDS").unwrap_or(100) {
+    for seed in seeds::range(1..101) {
         assert_eq!(run(seed), Ok(()), "seed {seed}");
     }
 }

@@ -7,6 +7,7 @@
 use super::faults::Fault;
 use super::world::{Event, Speed, World};
 use cairn_core::Steady;
+use cairn_core::kit::seeds;
 use cairn_ha::{Canary, Command, Leave, Phase, Restart, Rule, Spec, VmName};
 use cairn_types::HostName;
 use std::time::Duration;
@@ -29,7 +30,7 @@ fn story(text: &str) {
     let memory_gib: u64 = if let ["with", gib, "GiB"] = rest { gib.parse().expect("a number") } else { 64 };
     let speed = Speed { commit_us: (1_000, 5_000), start_us: (100_000, 200_000) };
     let count = count.parse().expect("a number");
-    let trace = std::env::var("CAIRN_HA_TRACE").is_ok();
+    let trace = seeds::is_traced();
     let mut story = Story { world: World::new(1, count, memory_gib * 1_024, speed, trace) };
     story.wait(Duration::from_secs(5));
     for line in &lines[1..] {

@@ -398,9 +398,10 @@ impl World {
                     return;
                 }
                 let now = host.clock.at(self.line.now());
-                match host.agent.as_ref().is_none_or(|agent| host.lives() && agent.core.may_stop(now)) {
-                    true => self.power_off(machine),
-                    false => self.after(100_000, Event::Stops { machine, boot }),
+                if host.agent.as_ref().is_none_or(|agent| host.lives() && agent.core.may_stop(now)) {
+                    self.power_off(machine)
+                } else {
+                    self.after(100_000, Event::Stops { machine, boot })
                 }
             }
             Event::Fault(fault) => self.begin(fault),

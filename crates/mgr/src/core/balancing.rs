@@ -35,9 +35,6 @@ pub struct Balancing {
     pub pgs_per_osd: u32,
     /// Share of the data that may be misplaced.
     pub misplaced: Ratio,
-    /// A deliberate bug.
-    #[cfg(feature = "canary")]
-    pub canary: Option<cairn_balance::Canary>,
 }
 
 impl Default for Balancing {
@@ -49,8 +46,6 @@ impl Default for Balancing {
             steady_for: Duration::from_millis(timing::BALANCER_STEADY_MS),
             pgs_per_osd: 100,
             misplaced: timing::BALANCER_MISPLACED_SHARE,
-            #[cfg(feature = "canary")]
-            canary: None,
         }
     }
 }
@@ -74,10 +69,7 @@ impl Balancing {
     }
 
     fn limits(&self) -> Limits {
-        let limits = Limits::new(self.misplaced, MAX_PGS_PER_REQUEST, MAX_UPMAPS);
-        #[cfg(feature = "canary")]
-        let limits = Limits { canary: self.canary, ..limits };
-        limits
+        Limits::new(self.misplaced, MAX_PGS_PER_REQUEST, MAX_UPMAPS)
     }
 }
 

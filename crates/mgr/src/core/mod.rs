@@ -14,8 +14,6 @@ pub mod trash;
 
 use balancing::Balancer;
 pub use balancing::{Balancing, Planned, Round};
-#[cfg(feature = "canary")]
-pub use cairn_balance::Canary;
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::Request;
 use cairn_types::{
@@ -102,7 +100,6 @@ pub enum ReportRejected {
     NotItself {
         /// The OSD named in the sender's certificate.
         from: OsdId,
-        /// The OSD named in the report.
         named: OsdId,
     },
     /// This mgr is a standby.
@@ -444,9 +441,10 @@ impl Core for Mgr {
     }
 
     fn next_wakeup(&self) -> Option<Steady> {
-        Some(match self.is_active() {
-            true => self.beacon_at.min(self.digest_at).min(self.overview_at),
-            false => self.beacon_at,
+        Some(if self.is_active() {
+            self.beacon_at.min(self.digest_at).min(self.overview_at)
+        } else {
+            self.beacon_at
         })
     }
 }

@@ -35,7 +35,6 @@ const TIMELINES_MAX: usize = 10;
 /// Something to send to a target now. A message with the same number has the same events.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// Name of the target.
     pub target: String,
     /// Where it is.
     pub address: Address,

@@ -40,9 +40,10 @@ impl ReportedPg {
     fn state(&self, now: Steady, map: &OsdMap) -> PgState {
         let started = |osd: &OsdId| map.osds.get(osd).is_some_and(|info| info.up_from > self.report.epoch);
         let is_old = self.report.acting.iter().any(started);
-        match now > self.at + REPORT_LIFETIME || !map.is_up(self.from) || is_old {
-            true => self.report.state | PgState::STALE,
-            false => self.report.state,
+        if now > self.at + REPORT_LIFETIME || !map.is_up(self.from) || is_old {
+            self.report.state | PgState::STALE
+        } else {
+            self.report.state
         }
     }
 }
@@ -212,9 +213,10 @@ impl Pgs {
             }
             let blocked_by: Vec<OsdId> = report.blocked_by.iter().take(BLOCKERS_MAX).copied().collect();
             if !is_well(state) || !blocked_by.is_empty() {
-                let since = match state.has(PgState::STALE) && !report.state.has(PgState::STALE) {
-                    true => group.at,
-                    false => group.since,
+                let since = if state.has(PgState::STALE) && !report.state.has(PgState::STALE) {
+                    group.at
+                } else {
+                    group.since
                 };
                 let for_ms = now.since(since).as_millis() as u64;
                 problems.push(PgProblem {

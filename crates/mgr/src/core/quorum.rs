@@ -25,7 +25,6 @@ const BACK_TRIES_MAX: u32 = 16;
 /// What outlasts a restart of the mgr.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Kept {
-    /// The targets by name.
     pub targets: BTreeMap<String, Address>,
     /// The result of [`turn`].
     pub turn: u32,

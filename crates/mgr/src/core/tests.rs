@@ -448,10 +448,9 @@ fn a_mgr_that_becomes_standby_discards_its_statistics() {
 }
 
 /// An OSD may report any numbers. They may make no sense, but must not end the mgr.
-/// `CAIRN_HOSTILE_INPUTS=n` makes the run longer, `CAIRN_HOSTILE_SEED=n` runs one seed.
 #[test]
 fn no_valid_report_stops_a_mgr() {
-    cairn_wire::fuzzing::storms(|seed| {
+    cairn_core::kit::storms(|seed| {
         let mut rng = Rng::new(seed);
         let (mut mgr, mut lies) = (active(), 0);
         for step in 0..200u64 {

@@ -7,7 +7,6 @@ use std::fmt::Write as _;
 /// An alert rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Alert {
-    /// Name of the alert.
     pub name: &'static str,
     /// The condition in PromQL.
     pub expression: String,

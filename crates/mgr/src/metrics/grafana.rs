@@ -12,7 +12,6 @@ const HEIGHT: usize = 7;
 /// A panel of the dashboard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Panel {
-    /// Its title.
     pub title: &'static str,
     /// Type of Grafana.
     pub kind: &'static str,

@@ -21,7 +21,6 @@ fn severity(level: &Level) -> HealthStatus {
     level.severity.into()
 }
 
-/// An event in one line.
 fn line(event: &NoticeEvent) -> String {
     match event {
         NoticeEvent::Health { code, level: Some(level), summary, .. } => {
@@ -120,7 +119,6 @@ fn document((id, at, event): &(u64, Timestamp, NoticeEvent)) -> Value {
     document
 }
 
-/// A message as JSON.
 pub(super) fn json(fsid: Fsid, message: &Message) -> Value {
     json!({
         "id": message.id,

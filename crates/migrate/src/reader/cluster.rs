@@ -114,9 +114,10 @@ impl Cluster {
         let hidden: Vec<OsdInfo> = unreadable.keys().map(|osd| map.osds[osd]).collect();
         let current: Vec<OsdInfo> = pg.current().map(|replica| map.osds[&replica.osd]).collect();
         let sizes = (self.state.lowest_min_size[&pool], map.pools[&pool].size);
-        match may_hide_writes(&hidden, &current, pg.started, sizes) {
-            true => Err(faults().collect::<Vec<_>>().join(", ")),
-            false => Ok(pg),
+        if may_hide_writes(&hidden, &current, pg.started, sizes) {
+            Err(faults().collect::<Vec<_>>().join(", "))
+        } else {
+            Ok(pg)
         }
     }
 }

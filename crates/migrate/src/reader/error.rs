@@ -18,7 +18,6 @@ pub enum Error {
          release 8da68bb recover the cluster or remove the pool"
     )]
     Pg {
-        /// Name of the pool.
         pool: String,
         /// Number of the PG within the pool.
         seed: u32,
@@ -31,7 +30,6 @@ pub enum Error {
          remove the object with release 8da68bb"
     )]
     Object {
-        /// Name of the pool.
         pool: String,
         /// Name of the object, in quotes.
         object: String,

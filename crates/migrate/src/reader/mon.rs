@@ -246,9 +246,10 @@ impl State {
                 self.apply(entry)?;
             }
         }
-        match logs.iter().any(|log| log.decided >= slot) {
-            true => Err(damaged(format!("no monitor has entry {slot} of the log"))),
-            false => Ok(()),
+        if logs.iter().any(|log| log.decided >= slot) {
+            Err(damaged(format!("no monitor has entry {slot} of the log")))
+        } else {
+            Ok(())
         }
     }
 

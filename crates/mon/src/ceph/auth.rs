@@ -76,9 +76,10 @@ fn parse(facts: Facts<'_>, words: &[&str]) -> Result<Vec<PoolGrant>, Stop> {
             }
         }
     }
-    match grants.is_empty() {
-        true => Err(refuse(ErrorCode::INVAL, "a key needs a pool: add osd 'profile rbd pool=POOL'")),
-        false => Ok(grants),
+    if grants.is_empty() {
+        Err(refuse(ErrorCode::INVAL, "a key needs a pool: add osd 'profile rbd pool=POOL'"))
+    } else {
+        Ok(grants)
     }
 }
 

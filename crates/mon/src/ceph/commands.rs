@@ -102,9 +102,10 @@ fn descriptions() -> Value {
         let (is_required, text) = (!text.starts_with('?'), text.trim_start_matches('?'));
         let (name, rest) = text.split_once([':', '=']).expect("the table has a type for each");
         let (count, rest) = (if rest.ends_with('*') { "N" } else { "1" }, rest.trim_end_matches('*'));
-        match text.contains('=') {
-            true => json!({ "name": name, "type": "CephChoices", "strings": rest, "req": is_required }),
-            false => json!({ "name": name, "type": format!("Ceph{rest}"), "n": count, "req": is_required }),
+        if text.contains('=') {
+            json!({ "name": name, "type": "CephChoices", "strings": rest, "req": is_required })
+        } else {
+            json!({ "name": name, "type": format!("Ceph{rest}"), "n": count, "req": is_required })
         }
     };
     let own = COMMANDS.iter().map(|&Command(words, arguments, help, _)| (words, arguments, help, 0));

@@ -119,7 +119,6 @@ impl<'a> Facts<'a> {
 /// How to answer.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Plan {
-    /// With this message.
     Send(Message),
     /// By making these changes in order until one is refused, and then with [`conclude`].
     Change(Vec<Request>),

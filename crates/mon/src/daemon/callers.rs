@@ -76,7 +76,6 @@ impl Callers {
         own
     }
 
-    /// Answers a call.
     pub fn answer(&mut self, own: CallTag, mut answer: Answer) {
         if let Some(task) = self.local.remove(&own) {
             let _ = task.send(answer);

@@ -88,7 +88,6 @@ pub(super) fn encode_entry_from(level: Level, entry: &Entry) -> Result<Payload, 
     Ok(bytes.into())
 }
 
-/// Encodes a state.
 pub fn encode_state(state: &ClusterState) -> Payload {
     encode(STATE_VERSION, state.level(), state).into()
 }
@@ -126,12 +125,10 @@ pub fn decode_history(bytes: &Payload) -> Result<HistoryPart, FormatError> {
     decode(STATE_VERSION, bytes.as_slice(), STATE)
 }
 
-/// Decodes an entry.
 pub fn decode_entry(bytes: &Payload) -> Result<Entry, FormatError> {
     decode(ENTRY_VERSION, bytes.as_slice(), ENTRY)
 }
 
-/// Decodes a state.
 pub fn decode_state(bytes: &Payload) -> Result<ClusterState, FormatError> {
     let state: ClusterState = decode(STATE_VERSION, bytes.as_slice(), STATE)?;
     // It would be stored again with a version that this build cannot read.

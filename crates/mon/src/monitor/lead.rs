@@ -9,7 +9,8 @@
 use super::format::encode_entry_from;
 use super::inbox::{Inbox, Input};
 use super::recent::Recent;
-use super::{CallCanary, Effect, Entry, LevelCanary, Monitor, Now, Origin, fresh, level_of_payload};
+use super::{Effect, Entry, Monitor, Now, Origin, fresh, level_of_payload};
+use crate::Canary;
 use crate::service::nodes::Unreachable;
 use crate::service::sessions::Sessions;
 use crate::service::timing::REPORT_LIFETIME_MS;
@@ -487,12 +488,8 @@ fn fences_silent(request: &Request) -> Option<SessionId> {
 
 /// Encodes an entry. Rejects one with anything above the cluster's level, which an older monitor could not read. So no
 /// command needs to check the level of what it stores.
-fn encode_within_level(
-    state: &ClusterState,
-    entry: &Entry,
-    canary: Option<LevelCanary>,
-) -> Result<Payload, Refusal> {
-    if canary == Some(LevelCanary::WritesNewestForm) {
+fn encode_within_level(state: &ClusterState, entry: &Entry) -> Result<Payload, Refusal> {
+    if Canary::WritesNewestForm.is_on() {
         return encode_entry_from(Level::NEWEST, entry);
     }
     // The entry that raises the level has the new one. An older monitor could otherwise apply it, and then store its
@@ -501,9 +498,10 @@ fn encode_within_level(
     let payload = encode_entry_from(raised.unwrap_or_default(), entry)?;
     let (needed, has) =
         (level_of_payload(payload.as_slice()), entry.transaction.level().unwrap_or(state.level()));
-    match needed <= has || canary == Some(LevelCanary::AcceptsNewFeature) {
-        true => Ok(payload),
-        false => Err(Refusal::NeedsLevel { needed, has }),
+    if needed <= has || Canary::AcceptsNewFeature.is_on() {
+        Ok(payload)
+    } else {
+        Err(Refusal::NeedsLevel { needed, has })
     }
 }
 
@@ -572,15 +570,12 @@ impl Monitor {
         if lead.flight.is_some() || lead.queue.is_empty() {
             return;
         }
-        let canary = self.level_canary();
-        let stores_rejections = self.call_canary() != Some(CallCanary::RejectionNotStored);
+        let stores_rejections = !Canary::RejectionNotStored.is_on();
         let is_raised = lead.queue.iter().take(lead.batch).any(|item| raises(state, &item.request).is_some());
-        let versions = (is_raised && canary != Some(LevelCanary::RaisesBlindly)).then(|| self.versions());
+        let versions = (is_raised && !Canary::RaisesBlindly.is_on()).then(|| self.versions());
         let Some(lead) = &mut self.lead else { return };
         let mut items = Vec::new();
         let mut draft = Draft::new(state, self.now.wall);
-        #[cfg(feature = "canary")]
-        draft.set_canary(self.placement_canary);
         let mut voting = voting(state, self.node.responsive());
         let (mut answers, mut refused, mut refused_ids) = (Vec::new(), Vec::new(), Vec::new());
         let mut needs_entry = false;
@@ -645,7 +640,7 @@ impl Monitor {
             }
             return;
         };
-        match encode_within_level(state, &Entry { transaction, answers }, canary) {
+        match encode_within_level(state, &Entry { transaction, answers }) {
             Ok(payload) => {
                 lead.batch = MAX_CALLS_PER_ENTRY;
                 let (id, born) =

@@ -21,9 +21,10 @@ impl Monitor {
         let leases = self.lead.as_mut().map(|lead| lead.take_leases()).unwrap_or_default();
         for (via, to, answer) in leases {
             let answer = Box::new(answer);
-            match via == self.node.id() {
-                true => self.publish_lease(&to, answer, out),
-                false => out.push(Effect::Send(via, PeerMessage::Lease { to, answer })),
+            if via == self.node.id() {
+                self.publish_lease(&to, answer, out)
+            } else {
+                out.push(Effect::Send(via, PeerMessage::Lease { to, answer }))
             }
         }
     }

@@ -19,7 +19,6 @@
 
 mod builds;
 mod calls;
-mod canary;
 mod discovery;
 mod event;
 mod format;
@@ -36,7 +35,6 @@ pub use cairn_core::Now;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::{Answer, DaemonNews};
 pub use calls::{CALL_TIMEOUT_MS, MAX_CALLS};
-pub use canary::{CallCanary, LevelCanary, PlacementCanary};
 pub use event::{
     Checkpoint, Effect, Event, Fault, Notice, PeerMessage, ProbeTarget, Save, Subscriber, Subscription,
     WriteBatch,
@@ -182,12 +180,6 @@ pub struct Monitor {
     unheard: Option<(Steady, Steady)>,
     may_resign_at: Steady,
     builds: Builds,
-    #[cfg(feature = "canary")]
-    canary: Option<LevelCanary>,
-    #[cfg(feature = "canary")]
-    placement_canary: Option<PlacementCanary>,
-    #[cfg(feature = "canary")]
-    call_canary: Option<CallCanary>,
     /// The mgr statistics and their arrival time, in milliseconds of this monitor's monotonic time.
     digest: Option<(Digest, u64)>,
     /// Slot of the newest checkpoint, which may still be in the process of being written.
@@ -293,12 +285,6 @@ impl Monitor {
             unheard: None,
             may_resign_at: now.steady,
             builds: Builds::default(),
-            #[cfg(feature = "canary")]
-            canary: None,
-            #[cfg(feature = "canary")]
-            placement_canary: None,
-            #[cfg(feature = "canary")]
-            call_canary: None,
             digest: None,
             checkpointed: applied,
             saving: false,
@@ -573,46 +559,7 @@ impl Monitor {
         self.state.as_ref()
     }
 
-    /// Switches a deliberate bug of the log on or off.
-    #[cfg(feature = "canary")]
-    pub fn set_canary(&mut self, canary: Option<cairn_paxos::Canary>) {
-        self.node.set_canary(canary);
-    }
-
-    /// Switches a deliberate bug in the handling of levels on or off.
-    #[cfg(feature = "canary")]
-    pub fn set_level_canary(&mut self, canary: Option<LevelCanary>) {
-        self.canary = canary;
-    }
-
-    /// Switches a deliberate bug about placement on or off.
-    #[cfg(feature = "canary")]
-    pub fn set_placement_canary(&mut self, canary: Option<PlacementCanary>) {
-        self.placement_canary = canary;
-    }
-
-    /// Switches a deliberate bug about calls on or off.
-    #[cfg(feature = "canary")]
-    pub fn set_call_canary(&mut self, canary: Option<CallCanary>) {
-        self.call_canary = canary;
-    }
-
-    fn call_canary(&self) -> Option<CallCanary> {
-        #[cfg(feature = "canary")]
-        return self.call_canary;
-        #[cfg(not(feature = "canary"))]
-        None
-    }
-
-    fn level_canary(&self) -> Option<LevelCanary> {
-        #[cfg(feature = "canary")]
-        return self.canary;
-        #[cfg(not(feature = "canary"))]
-        None
-    }
-
     /// Makes the leader propose `command`. For tests. Has no effect on other monitors.
-    #[cfg(feature = "canary")]
     pub fn decide(&mut self, command: cairn_mon_api::LeaderCommand) {
         if let Some(lead) = &mut self.lead {
             lead.want(cairn_mon_api::Request::Leader(command));

@@ -25,12 +25,6 @@ impl<'a> Draft<'a> {
         Draft { base, now, next: Drafts::new(base), work: 0, remember: Vec::new(), rejected: Vec::new() }
     }
 
-    /// Switches a deliberate bug on or off.
-    #[cfg(feature = "canary")]
-    pub fn set_canary(&mut self, canary: Option<crate::monitor::PlacementCanary>) {
-        self.next.osd.canary = canary;
-    }
-
     /// Returns the answer to a request that must not run, because it has or may have one already, in this draft or
     /// in the state.
     pub(crate) fn recall(&self, once: Once) -> Option<Result<Reply, Refusal>> {

@@ -21,7 +21,6 @@ pub struct Quorum {
 /// Input of the health checks.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// The cluster state.
     pub state: &'a ClusterState,
     /// The current quorum.
     pub quorum: &'a Quorum,

@@ -181,9 +181,10 @@ impl ClusterState {
 /// daemon has no entry.
 fn accept_key(map: &OsdMap, name: EntityName, key: AuthKey) -> Option<AuthCommand> {
     let known = map.auth.get(&name)?;
-    Some(match known.is_revoked() {
-        true => AuthCommand::Create { name, key, rights: known.rights.clone() },
-        false => AuthCommand::AddKey { name, key },
+    Some(if known.is_revoked() {
+        AuthCommand::Create { name, key, rights: known.rights.clone() }
+    } else {
+        AuthCommand::AddKey { name, key }
     })
 }
 

@@ -11,7 +11,6 @@ use thiserror::Error;
 
 /// The reason a request was rejected. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[allow(missing_docs)] // The message of each variant explains it and its fields.
 pub enum Refusal {
     #[error("{osd} does not exist; `cairn osd ls` lists those that do")]
     NoOsd { osd: OsdId },

@@ -109,7 +109,6 @@ macro_rules! services {
         /// The states of all services.
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
         #[serde(into = "Vec<State>", try_from = "Vec<State>")]
-        #[allow(missing_docs)] // Each type explains itself.
         pub struct Services { $(pub $service: $State,)* }
 
         /// The state of one service as it is stored.
@@ -118,7 +117,6 @@ macro_rules! services {
 
         /// Change of one service in a transaction.
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-        #[allow(missing_docs)] // Each variant has the name of its service.
         pub enum Change { $($Service(<$State as Service>::Change),)* }
 
         /// The drafts of all services.
@@ -131,7 +129,6 @@ macro_rules! services {
 
         /// Memory of the leader for all services. A new leader starts without it.
         #[derive(Clone, Debug, Default)]
-        #[allow(missing_docs)] // Each type explains itself.
         pub struct Watch { $(pub $service: <$State as Service>::Watch,)* }
 
         impl From<Services> for Vec<State> {

@@ -27,7 +27,6 @@ pub struct Genesis {
 pub struct ClusterState {
     /// Number of transactions applied so far.
     pub(super) version: u64,
-    /// The states of the services.
     pub services: Services,
     /// Number of the newest client session.
     pub(super) last_client: u64,
@@ -69,7 +68,6 @@ impl ClusterState {
         &self.services.mon
     }
 
-    /// The mgr map.
     pub fn mgr_map(&self) -> &MgrMap {
         &self.services.mgr
     }

@@ -3,9 +3,10 @@
 use super::{Checker, Client, addr, genesis};
 use cairn_core::Core;
 use cairn_core::kit::Rng;
+use cairn_core::kit::timeline::Timeline;
 use cairn_mon::monitor::{
-    Checkpoint, Effect, Event, LevelCanary, MAX_UNACKNOWLEDGED_EPOCHS, Monitor, Notice, Now, PeerMessage,
-    Save, Setup, Subscriber, Subscription, WriteBatch,
+    Checkpoint, Effect, Event, MAX_UNACKNOWLEDGED_EPOCHS, Monitor, Notice, Now, PeerMessage, Save, Setup,
+    Subscriber, Subscription, WriteBatch,
 };
 use cairn_mon::service::ClusterState;
 use cairn_mon_api::message::{MonSubscribe, level_of};
@@ -129,8 +130,7 @@ impl Host {
 pub struct World {
     pub rng: Rng,
     pub now_us: u64,
-    queue: BTreeMap<(u64, u64), What>,
-    sequence: u64,
+    line: Timeline<What>,
     pub hosts: BTreeMap<MonId, Host>,
     pub cut: BTreeSet<(MonId, MonId)>,
     pub weather: Weather,
@@ -157,20 +157,17 @@ pub struct World {
     pub listener: Option<Listener>,
     /// The highest level that any monitor has written.
     pub written: Level,
-    #[cfg_attr(not(feature = "canary"), allow(dead_code))]
-    canary: Option<LevelCanary>,
 }
 
 /// A callback with the receiving host, the time, the sender and the message.
 pub type Listener = Box<dyn FnMut(&Host, u64, MonId, &PeerMessage)>;
 
 impl World {
-    fn empty(seed: u64, canary: Option<LevelCanary>) -> Self {
+    fn empty(seed: u64) -> Self {
         World {
             rng: Rng::new(seed),
             now_us: 0,
-            queue: BTreeMap::new(),
-            sequence: 0,
+            line: Timeline::default(),
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             weather: Weather::default(),
@@ -188,13 +185,12 @@ impl World {
             lies: 0,
             listener: None,
             written: Level::FIRST,
-            canary,
         }
     }
 
     /// A cluster of the level `stored`, whose three monitors run programs with these levels.
-    pub fn of_releases(seed: u64, stored: Level, levels: [Level; 3], canary: Option<LevelCanary>) -> Self {
-        let (mut world, state) = (World::empty(seed, canary), ClusterState::at_level(genesis(3), stored));
+    pub fn of_releases(seed: u64, stored: Level, levels: [Level; 3]) -> Self {
+        let (mut world, state) = (World::empty(seed), ClusterState::at_level(genesis(3), stored));
         for (n, level) in (0..).zip(levels) {
             world.add_host(
                 Setup::with_state(MonId(n), 0, Timing::default(), &state).expect("sound"),
@@ -205,7 +201,7 @@ impl World {
     }
 
     pub fn new(seed: u64, count: u16) -> Self {
-        let mut world = World::empty(seed, None);
+        let mut world = World::empty(seed);
         for n in 0..count {
             let setup =
                 Setup::founding(MonId(n.into()), 0, Timing::default(), genesis(count)).expect("sound");
@@ -271,10 +267,6 @@ impl World {
         let monitor = Monitor::start(setup, host.now(now_us)).expect("what the monitor wrote, it can read");
         host.monitor = Some(monitor);
         host.followers.clear();
-        #[cfg(feature = "canary")]
-        if let Some(canary) = self.canary {
-            self.host(id).monitor.as_mut().expect("it runs").set_level_canary(Some(canary));
-        }
         self.handle(id, Event::Tick);
         self.introduce(id);
         for (n, need) in [(1, Need::EveryEpoch), (2, Need::Newest)] {
@@ -523,21 +515,17 @@ impl World {
     }
 
     fn schedule(&mut self, at: u64, what: What) {
-        self.sequence += 1;
-        self.queue.insert((at, self.sequence), what);
+        self.line.at(cairn_core::Steady(at), what);
     }
 
     pub fn run_until(&mut self, until_us: u64) {
         while self.check.failures.is_empty() {
-            let Some(entry) = self.queue.first_entry() else { break };
-            let (at, sequence) = *entry.key();
-            if at > until_us {
-                break;
-            }
-            let what = entry.remove();
+            let Some(what) = self.line.next_until(cairn_core::Steady(until_us)) else { break };
+            let at = self.line.now().0;
             self.now_us = at;
             self.steps += 1;
-            self.digest = (self.digest ^ at ^ sequence.rotate_left(40)).wrapping_mul(0x100_0000_01b3);
+            self.digest =
+                (self.digest ^ at ^ (self.line.len() as u64).rotate_left(40)).wrapping_mul(0x100_0000_01b3);
             match what {
                 What::Deliver { from, to, message } => {
                     // Do not alter values to be decided: the monitors cannot detect such changes.

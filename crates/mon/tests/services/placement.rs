@@ -2,10 +2,11 @@
 
 use crate::services::support::{Cluster, START, boot, create, host};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_crush::layout::Layout;
 use cairn_crush::placement::{PgMapping, Pool};
 use cairn_crush::{Scratch, binary};
-use cairn_mon::monitor::PlacementCanary;
+use cairn_mon::Canary;
 use cairn_mon::service::osd::crush::{Topology, tree};
 use cairn_mon::service::osd::{edit, mixed_classes};
 use cairn_mon::service::{Draft, Refusal};
@@ -349,7 +350,7 @@ fn any_request(rng: &mut Rng, map: &OsdMap, step: u64) -> Request {
 }
 
 /// Returns the first promise that a random history breaks.
-fn broken_promise(seed: u64, _canary: Option<PlacementCanary>) -> Option<&'static str> {
+fn broken_promise(seed: u64, canary: Option<Canary>) -> Option<&'static str> {
     let (mut cluster, mut rng) = (cluster(), Rng::new(seed));
     cluster.ok(cluster.edit((0..4).map(|n| rack(n, n)).chain((0..8).map(|osd| class(osd, "ssd")))));
     let mut known = cluster.map().clone();
@@ -359,10 +360,9 @@ fn broken_promise(seed: u64, _canary: Option<PlacementCanary>) -> Option<&'stati
             known = before.clone();
         }
         let (request, mut draft) = (any_request(&mut rng, &known, step), Draft::new(&cluster.state, START));
-        #[cfg(feature = "canary")]
-        draft.set_canary(_canary);
+        Canary::set(canary);
         assert!(
-            !matches!(draft.run(&request), Err(Refusal::Map(_))) || _canary.is_some(),
+            !matches!(draft.run(&request), Err(Refusal::Map(_))) || canary.is_some(),
             "{seed}: {request:?}"
         );
         let Some(transaction) = draft.finish() else { continue };
@@ -398,20 +398,18 @@ fn broken_promise(seed: u64, _canary: Option<PlacementCanary>) -> Option<&'stati
 
 #[test]
 fn placement_keeps_its_promises_in_random_histories() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    for seed in (number("CAIRN_CRUSH_SEED", 0)..).take(number("CAIRN_CRUSH_OSD_MAPS", 12) as usize) {
-        assert_eq!(broken_promise(seed, None), None, "CAIRN_CRUSH_SEED={seed}");
+    for seed in seeds::range(0..12) {
+        assert_eq!(broken_promise(seed, None), None, "CAIRN_SEED={seed}");
     }
 }
 
-#[cfg(feature = "canary")]
 #[test]
 fn random_histories_find_the_placement_canaries() {
     for (canary, promise) in [
-        (PlacementCanary::UpmapSurvivesMove, "up sets obey their rule"),
-        (PlacementCanary::AcceptsStalePlan, "up sets obey their rule"),
-        (PlacementCanary::AcceptsStaleCrush, "an edit does what its preview says"),
-        (PlacementCanary::UpmapNotInherited, "a split moves nothing"),
+        (Canary::UpmapSurvivesMove, "up sets obey their rule"),
+        (Canary::AcceptsStalePlan, "up sets obey their rule"),
+        (Canary::AcceptsStaleCrush, "an edit does what its preview says"),
+        (Canary::UpmapNotInherited, "a split moves nothing"),
     ] {
         assert!((0..50).any(|seed| broken_promise(seed, Some(canary)) == Some(promise)), "{canary:?}");
     }

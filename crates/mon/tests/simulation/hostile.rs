@@ -3,12 +3,12 @@
 //!
 //! The tests alter a few bytes of calls, notifications and messages in transit, so that they fit the current
 //! situation. Some clusters run on with the altered messages. In other runs only copies of single monitors
-//! receive them, which is a thousand times cheaper. `CAIRN_HOSTILE_INPUTS=n` makes the runs longer,
-//! `CAIRN_HOSTILE_SEED=n` runs one seed.
+//! receive them, which is a thousand times cheaper.
 
 use crate::harness::{LoneMonitor, MS, World, addr, carries_values};
 use cairn_core::Steady;
 use cairn_core::kit::Rng;
+use cairn_core::kit::storms;
 use cairn_ha::{BootId, Capacity, Command, Guest, Incarnation, Renewal, Rule, Spec, VmName};
 use cairn_mon::monitor::{Event, Monitor, PeerMessage, Subscriber, Subscription};
 use cairn_mon::service::ClusterState;
@@ -24,7 +24,7 @@ use cairn_types::{
     Weight,
 };
 use cairn_wire::RequestId;
-use cairn_wire::fuzzing::{garble, storms};
+use cairn_wire::fuzzing::garble;
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -5,7 +5,7 @@
 
 use super::{count_of_commands, make_pool, once, seeds};
 use crate::harness::{Client, Habit, MS, Weather, World, addr};
-use cairn_mon::monitor::LevelCanary;
+use cairn_mon::Canary;
 use cairn_mon_api::users::UserCommand;
 use cairn_mon_api::{Answer, Call, ClusterCommand, DaemonNews, Query, Reading, Request};
 use cairn_paxos::MonId;
@@ -20,8 +20,9 @@ fn ids() -> [MonId; 3] {
 }
 
 /// A cluster of the last release, whose monitors have these levels.
-fn begin(seed: u64, levels: [u8; 3], canary: Option<LevelCanary>) -> World {
-    let mut world = World::of_releases(seed, Level::RELEASED, levels.map(Level), canary);
+fn begin(seed: u64, levels: [u8; 3], canary: Option<Canary>) -> World {
+    Canary::set(canary);
+    let mut world = World::of_releases(seed, Level::RELEASED, levels.map(Level));
     assert!(world.run_until_true(5_000, |world| world.leader().is_some()), "seed {seed}: no first leader");
     world
 }
@@ -56,7 +57,7 @@ fn fault(world: &mut World) {
 }
 
 /// Runs one seed, and returns the first failure.
-fn upgrade(seed: u64, canary: Option<LevelCanary>) -> Result<(), String> {
+fn upgrade(seed: u64, canary: Option<Canary>) -> Result<(), String> {
     let mut world = begin(seed, [3, 3, 3], canary);
     assert!(matches!(world.ask(MonId(0), once(1, 0), make_pool()), Answer::Done { .. }));
     world.clients = (1..=2).map(|n| Client::new(n, 60, Habit::SameId)).collect();
@@ -119,13 +120,12 @@ fn monitors_go_forwards_and_back_and_then_raise_the_level() {
     }
 }
 
-#[cfg(feature = "canary")]
 #[test]
 fn a_new_form_that_is_written_too_early_is_found() {
     for (canary, level) in [
-        (LevelCanary::WritesNewestForm, "level 4"),
-        (LevelCanary::AcceptsNewFeature, "level 4"),
-        (LevelCanary::RaisesBlindly, "was written"),
+        (Canary::WritesNewestForm, "level 4"),
+        (Canary::AcceptsNewFeature, "level 4"),
+        (Canary::RaisesBlindly, "was written"),
     ] {
         let found = (1..=20).find_map(|seed| upgrade(seed, Some(canary)).err());
         assert!(found.as_ref().is_some_and(|failure| failure.contains(level)), "{canary:?}: {found:?}");
@@ -207,7 +207,7 @@ fn a_call_that_the_leader_cannot_read_gets_an_error() {
 /// levels of the maps that were read meanwhile.
 fn migrate(seed: u64) -> Vec<Level> {
     let stored = Level(1 + (seed % 2) as u8);
-    let mut world = World::of_releases(seed, stored, [Level::NEWEST; 3], None);
+    let mut world = World::of_releases(seed, stored, [Level::NEWEST; 3]);
     world.weather.flush_us = 8 * MS;
     let mut reads = Vec::new();
     while ids().into_iter().any(|id| level(&world, id) == stored) {

@@ -2,7 +2,7 @@
 
 use super::{STORM, calm_by, finish, once, seeds};
 use crate::harness::{Weather, World};
-use cairn_mon::monitor::CallCanary;
+use cairn_mon::Canary;
 use cairn_mon_api::{Answer, Call, PoolCommand, Request};
 use cairn_paxos::MonId;
 
@@ -33,17 +33,15 @@ fn snaps_of(world: &World, mon: MonId, pool: u64) -> u64 {
     map.pool_by_name(&format!("p{pool}")).map_or(0, |(_, pool)| pool.snap_seq.0)
 }
 
-fn start_all(world: &mut World, canary: Option<CallCanary>) {
+fn start_all(world: &mut World) {
     (0..3).for_each(|n| world.start(MonId(n)));
-    for host in world.hosts.values_mut() {
-        host.monitor.as_mut().expect("it runs").set_call_canary(canary);
-    }
 }
 
 /// Sends copies of requests during faults. Returns how many were rejected, and how many of those took effect.
-fn rejected_and_done(seed: u64, canary: Option<CallCanary>) -> (usize, usize) {
+fn rejected_and_done(seed: u64, canary: Option<Canary>) -> (usize, usize) {
+    Canary::set(canary);
     let mut world = calm_by(seed, 3);
-    start_all(&mut world, canary);
+    start_all(&mut world);
     world.weather = STORM;
     let mut calls = Vec::new();
     for pool in 0..POOLS {
@@ -56,7 +54,7 @@ fn rejected_and_done(seed: u64, canary: Option<CallCanary>) -> (usize, usize) {
                 1 => world.isolate(victim),
                 _ => {}
             }
-            start_all(&mut world, canary);
+            start_all(&mut world);
             calls.push((pool, world.call(called, snap(pool))));
             if step == created_at {
                 world.call(creator, Call::Change { once: once(200 + pool, 0), request: create(pool) });
@@ -92,5 +90,5 @@ fn a_rejected_request_never_takes_effect() {
 
 #[test]
 fn a_rejection_that_is_not_stored_is_found_out() {
-    assert!((1..=20).any(|seed| rejected_and_done(seed, Some(CallCanary::RejectionNotStored)).1 > 0));
+    assert!((1..=20).any(|seed| rejected_and_done(seed, Some(Canary::RejectionNotStored)).1 > 0));
 }

@@ -137,7 +137,6 @@ fn parse(certificate_pem: &str) -> Result<CertificateDer<'static>, IdentityError
         .map_err(|source| IdentityError::Pem { what: "CA certificate", source })
 }
 
-/// Returns whether a certificate is for this key.
 fn is_of(certificate: &CertificateDer<'_>, key: &KeyPair) -> Result<bool, IdentityError> {
     let of_certificate = webpki::EndEntityCert::try_from(certificate)?.subject_public_key_info();
     Ok(of_certificate.as_ref() == key.subject_public_key_info())
@@ -183,10 +182,7 @@ impl ClusterCa {
         let (mut own, mut others) = (None, String::new());
         for block in certificates(certificate_pem) {
             let certificate = parse(block)?;
-            match is_of(&certificate, &key)? {
-                true => own = Some((block, certificate)),
-                false => others.push_str(block),
-            }
+            if is_of(&certificate, &key)? { own = Some((block, certificate)) } else { others.push_str(block) }
         }
         // The key is replaced last. Before that, the older one of two CAs is still in use.
         let Some((own_pem, certificate)) = own else {

@@ -150,11 +150,10 @@ pub(super) fn check_hypervisor(request: &Request, peer: &PeerId, map: &OsdMap) -
         .filter(|entity| matches!(entity.rights, Rights::Hypervisor { .. } | Rights::Operator));
     let is_newest = entity.and_then(|entity| entity.keys.last()).is_some_and(|key| key.hash == peer.key);
     let is_own = request.node == peer.name.id() && only_key(request, &peer.name) == Some(peer.key);
-    match is_newest && is_own {
-        true => Ok(()),
-        false => Err(format!(
-            "{peer} may not renew this certificate: an operator makes one with `cairn auth rotate`"
-        )),
+    if is_newest && is_own {
+        Ok(())
+    } else {
+        Err(format!("{peer} may not renew this certificate: an operator makes one with `cairn auth rotate`"))
     }
 }
 

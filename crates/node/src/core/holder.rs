@@ -6,7 +6,6 @@ use cairn_types::{HostName, OsdMap};
 /// A machine that signs certificates, and so can answer requests for shares.
 #[derive(Clone, Copy, Debug)]
 pub struct Holder<'a> {
-    /// Its name.
     pub node: &'a HostName,
     /// The public parts of its stored keys, the newest last.
     pub keys: &'a [[u8; 32]],

@@ -114,7 +114,6 @@ pub enum State {
 /// A daemon of this machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Daemon {
-    /// Its state.
     pub state: State,
     /// Whether it ran before the supervisor did.
     pub is_taken_over: bool,
@@ -198,10 +197,7 @@ impl Supervisor {
         if let State::Stopping { is_killed, .. } = daemon.state {
             daemon.state = State::Stopped { is_killed };
             if !self.is_stopping {
-                match daemon.is_wanted {
-                    true => self.start(name, effects),
-                    false => drop(self.daemons.remove(name)),
-                }
+                if daemon.is_wanted { self.start(name, effects) } else { drop(self.daemons.remove(name)) }
             }
             return;
         }
@@ -222,9 +218,10 @@ impl Supervisor {
                 restarts => (PAUSE_MIN * (1 << (restarts - 1).min(16))).min(PAUSE_MAX),
             };
             daemon.restarts += 1;
-            match pause.is_zero() {
-                true => self.start(name, effects),
-                false => daemon.state = State::Pausing { until: now.steady + pause },
+            if pause.is_zero() {
+                self.start(name, effects)
+            } else {
+                daemon.state = State::Pausing { until: now.steady + pause };
             }
         }
     }

@@ -91,8 +91,9 @@ pub fn create(disk: &Path, disk_bytes: u64, count: u8) -> io::Result<Vec<PathBuf
 fn run(program: &str, options: &[&str], disk: &Path, input: &str) -> io::Result<io::Result<Vec<u8>>> {
     let mut command = Command::new(program);
     let output = super::tool::run(command.args(options).arg(disk), "fdisk and util-linux", input, TIMEOUT)?;
-    Ok(match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+    Ok(if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
     })
 }

@@ -49,9 +49,10 @@ impl EncryptOsds {
         let begin = KeyCommand::Converting(Some(osd)).into();
         if !info.up {
             let destroy = Request::Osd(OsdCommand::Destroy { osd, confirmed: true });
-            return match self.has_stopped {
-                true => seen.missing_data(&osd.to_string()).unwrap_or(Step::Change(vec![begin, destroy])),
-                false => Step::Wait(format!("waiting until {osd} is up; replace it if its disk is dead")),
+            return if self.has_stopped {
+                seen.missing_data(&osd.to_string()).unwrap_or(Step::Change(vec![begin, destroy]))
+            } else {
+                Step::Wait(format!("waiting until {osd} is up; replace it if its disk is dead"))
             };
         }
         if !info.is_in() && seen.nodes.keys.converting != Some(osd) {

@@ -116,12 +116,13 @@ impl Job {
         if advances {
             waiting.progress_at = now;
         }
-        match now.since(waiting.progress_at) < STALLED_MAX {
-            true => Step::Wait(what),
-            false => Step::Blocked(format!(
+        if now.since(waiting.progress_at) < STALLED_MAX {
+            Step::Wait(what)
+        } else {
+            Step::Blocked(format!(
                 "no progress for {} minutes ({what}): see `cairn health`, and run the command again",
                 STALLED_MAX.as_secs() / 60
-            )),
+            ))
         }
     }
 }

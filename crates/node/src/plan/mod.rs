@@ -36,7 +36,6 @@ const INACTIVE_MAX_MS: u64 = 15_000;
 
 /// The cluster, as the monitors describe it.
 #[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "each is the answer to the query of its name")]
 pub struct Seen {
     pub osd_map: OsdMap,
     pub mon_map: MonMap,
@@ -212,11 +211,12 @@ impl Seen {
         }
         let for_ms =
             digest.problems.iter().filter(|problem| needs(problem.state)).map(|problem| problem.for_ms).max();
-        Some(match for_ms.is_some_and(|for_ms| for_ms > INACTIVE_MAX_MS) {
-            true => Step::Blocked(format!(
+        Some(if for_ms.is_some_and(|for_ms| for_ms > INACTIVE_MAX_MS) {
+            Step::Blocked(format!(
                 "{pgs} placement groups do not serve and may need data of {what}: `cairn health` tells what to do"
-            )),
-            false => Step::Wait(format!("waiting for {pgs} placement groups that do not serve yet")),
+            ))
+        } else {
+            Step::Wait(format!("waiting for {pgs} placement groups that do not serve yet"))
         })
     }
 

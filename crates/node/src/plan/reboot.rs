@@ -58,9 +58,10 @@ impl Reboot {
             }
             _ => false,
         };
-        Some(match is_whole && is_final {
-            true => Step::Blocked(format!("the cluster cannot do without {node}: {risk}")),
-            false => Step::Wait(format!("waiting until {node} may be switched off: {risk}")),
+        Some(if is_whole && is_final {
+            Step::Blocked(format!("the cluster cannot do without {node}: {risk}"))
+        } else {
+            Step::Wait(format!("waiting until {node} may be switched off: {risk}"))
         })
     }
 

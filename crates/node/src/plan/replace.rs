@@ -33,7 +33,6 @@ pub struct ReplaceOsd {
 }
 
 impl ReplaceOsd {
-    /// Replaces the disk of this OSD.
     pub fn new(osd: OsdId, disk: Option<NewDisk>) -> Self {
         ReplaceOsd {
             osd,
@@ -182,13 +181,14 @@ impl ReplaceOsd {
             return Err(Step::Wait("waiting for statistics of the mgr".to_owned()));
         };
         let usable_bytes = cairn_store::regions::data_bytes(size_bytes);
-        match seen.osd_map.ratios.backfillfull.reached_by(stat.used_bytes, usable_bytes) {
-            false => Ok(()),
-            true => Err(Step::Blocked(format!(
+        if !seen.osd_map.ratios.backfillfull.reached_by(stat.used_bytes, usable_bytes) {
+            Ok(())
+        } else {
+            Err(Step::Blocked(format!(
                 "a disk of {} MiB is too small for the {} MiB of {osd}, which have no other place: take a larger one",
                 size_bytes / MIB,
                 stat.used_bytes.div_ceil(MIB)
-            ))),
+            )))
         }
     }
 

@@ -54,9 +54,10 @@ impl Plan for RestartNode {
         let node = self.node.clone();
         let Some(left) = &mut self.left else { return Step::Done };
         let Some(daemon) = left.front() else {
-            return match seen.is_clean() {
-                true => Step::Done,
-                false => Step::Wait("waiting until all placement groups are active+clean".to_owned()),
+            return if seen.is_clean() {
+                Step::Done
+            } else {
+                Step::Wait("waiting until all placement groups are active+clean".to_owned())
             };
         };
         let needed = match daemon.kind() {

@@ -140,9 +140,10 @@ impl Upgrade {
         // Older statistics show the groups as they were before the restart.
         let epoch = seen.digest.as_ref().map_or(Epoch(0), |digest| digest.osdmap_epoch);
         let is_current = seen.osd_map.osds.values().all(|info| info.up_from.max(info.down_at) <= epoch);
-        match is_current && seen.is_clean() {
-            true => Ok(()),
-            false => Err(Step::Wait("waiting until all placement groups are active+clean".to_owned())),
+        if is_current && seen.is_clean() {
+            Ok(())
+        } else {
+            Err(Step::Wait("waiting until all placement groups are active+clean".to_owned()))
         }
     }
 
@@ -190,10 +191,7 @@ impl Upgrade {
         if let Some(osd) = seen.osds_of(node.as_str()).into_iter().find(|osd| self.is_old(&(*osd).into())) {
             return self.restart_osd(seen, node, osd);
         }
-        match is_marked {
-            true => Err(Step::Change(vec![maintenance(false), mark(node, info, false)])),
-            false => Ok(()),
-        }
+        if is_marked { Err(Step::Change(vec![maintenance(false), mark(node, info, false)])) } else { Ok(()) }
     }
 
     fn restart_osd(&mut self, seen: &Seen, node: &HostName, osd: OsdId) -> Readiness {
@@ -255,9 +253,10 @@ fn moves(vm: &Vm) -> bool {
 /// Returns the request that sets or removes [`MARK`].
 fn mark(node: &HostName, info: &NodeInfo, is_set: bool) -> Request {
     let NodeInfo { public, cluster, authority, version, mut labels, .. } = info.clone();
-    match is_set {
-        true => labels.insert(MARK.to_owned(), "maintenance".to_owned()),
-        false => labels.remove(MARK),
+    if is_set {
+        labels.insert(MARK.to_owned(), "maintenance".to_owned())
+    } else {
+        labels.remove(MARK)
     };
     Request::Node(NodeCommand::Put {
         name: node.clone(),

@@ -125,9 +125,7 @@ impl Osd {
 
     /// Keeps the order of a client's requests to an object: if this answer refuses one, those behind it are refused, too.
     pub(super) fn refuse_followers(&mut self, id: OpId, op: &Op, code: ErrorCode, results: &[OpResult]) {
-        if op.sender.is_ceph
-            && Refusal::of(code, results).is_some()
-            && !self.config.pg.canary(Canary::OvertakeRefusedWrite)
+        if op.sender.is_ceph && Refusal::of(code, results).is_some() && !Canary::OvertakeRefusedWrite.is_on()
         {
             for later in self.ops.values_from(id) {
                 later.follows_refused |= later.conn == op.conn && later.object == op.object;
@@ -161,7 +159,7 @@ impl Osd {
     /// Hands the effects from position `from` on to the connections that they are for.
     fn divert_effects(&mut self, from: usize) {
         let (ceph, now) = (&mut self.ceph, self.now.steady);
-        let passes_on = self.config.pg.canary(Canary::PassOnTryAgain);
+        let passes_on = Canary::PassOnTryAgain.is_on();
         let diverted = self.out.extract_if(from.., |effect| match effect {
             Effect::Reply { conn, reply, payload } => {
                 let Some(connection) = ceph.input(*conn) else { return false };

@@ -43,7 +43,6 @@ pub enum CloneUse {
 pub struct FoundClone {
     /// Snapshot of its entry; in a listing, its own number.
     pub under: SnapId,
-    /// Name of the clone.
     pub clone: ObjectKey,
     /// Whether a snapshot needs it.
     pub usage: CloneUse,
@@ -54,7 +53,6 @@ pub struct FoundClone {
 pub struct ClonePage {
     /// Clones found. There may be none although more pages follow.
     pub clones: Vec<FoundClone>,
-    /// Search for the next page.
     pub next: Option<CloneSearch>,
 }
 

@@ -117,8 +117,6 @@ pub struct Config {
     pub fold_prefix: &'static str,
     /// Whether objects are folded even if their shards take more space than their replicas.
     pub folds_thin_objects: bool,
-    /// A deliberate bug in erasure coding.
-    pub coding_canary: Option<cairn_coding::Canary>,
 }
 
 impl Default for Config {
@@ -163,7 +161,6 @@ impl Default for Config {
             fold_quiet_ms: 30_000,
             fold_prefix: super::space::admission::IMAGE_DATA_PREFIX,
             folds_thin_objects: false,
-            coding_canary: None,
         }
     }
 }

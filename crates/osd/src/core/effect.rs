@@ -92,7 +92,6 @@ pub enum StopReason {
     /// Clean shutdown on request.
     #[error("stopped")]
     Clean,
-    /// The store failed.
     #[error("the store has stopped; see its error above")]
     StoreFailed,
     /// The store no longer answers, without having reported an error.

@@ -189,7 +189,6 @@ pub enum Event {
     Monitors {
         /// Token of the request.
         tag: MonitorTag,
-        /// Answer of the monitors.
         answer: MonitorAnswer,
     },
     /// A client has connected and was authenticated.
@@ -311,7 +310,6 @@ pub enum Event {
     },
     /// Answer to [`super::Effect::Query`]. Answers may come in any order.
     Queried {
-        /// Token of the query.
         token: QueryToken,
         /// Answer of the store.
         answer: QueryAnswer,

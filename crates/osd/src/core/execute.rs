@@ -281,7 +281,7 @@ impl Osd {
     /// Starts to check the blocks that a change rewrites in part, unless they are known to be intact. Returns whether it
     /// did. A store that cannot read such a block leaves it damaged for good, so at least this one must be able to.
     pub(super) fn checks_merged_blocks(&mut self, id: OpId, change: &Blob) -> bool {
-        let Some(op) = self.ops.get(&id).filter(|_| !self.config.pg.canary(Canary::MergeUnchecked)) else {
+        let Some(op) = self.ops.get(&id).filter(|_| !Canary::MergeUnchecked.is_on()) else {
             return false;
         };
         let blocks = Footprint::merged_blocks(change, op.view.state().map_or(0, ObjectState::size));

@@ -128,7 +128,6 @@ pub enum PeerMessage {
     Shelf {
         /// As in [`PeerMessage::Pg`].
         seq: u64,
-        /// The message.
         message: Box<ShelfMessage>,
     },
 }

@@ -99,7 +99,7 @@ impl Osd {
 
     /// Before its split, a group has the past of its ancestor.
     fn placement_in(&mut self, view: &View, pgid: PgId) -> Option<PgMap> {
-        let pgid = if self.config.pg.canary(Canary::ChildLacksPast) { pgid } else { view.ancestor(pgid) };
+        let pgid = if Canary::ChildLacksPast.is_on() { pgid } else { view.ancestor(pgid) };
         view.group(pgid, &mut self.places)
     }
 
@@ -122,7 +122,7 @@ impl Osd {
         if has_moved {
             group.scrub_place = None;
         }
-        if has_moved || self.config.pg.canary(Canary::DropInEachInterval) {
+        if has_moved || Canary::DropInEachInterval.is_on() {
             group.moved_in = view.epoch;
         }
         if let Some(old) = std::mem::replace(&mut group.map, new) {

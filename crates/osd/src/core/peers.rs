@@ -215,7 +215,7 @@ impl Peers {
     /// Ends the links from removed OSDs, which frees their credit. An OSD that came up after `map` is not removed,
     /// but yet to be created: this OSD is catching up with old maps.
     fn drop_removed_senders(&mut self, now: Steady, map: &OsdMap, out: &mut Vec<Effect>) {
-        if self.config.pg.canary(Canary::ForgetEarlyLink) {
+        if Canary::ForgetEarlyLink.is_on() || Canary::KeepForgottenLink.is_on() {
             return self.receivers.retain(|osd, _| map.osds.contains_key(osd));
         }
         let is_removed = |osd: &OsdId, receiver: &mut Receiver| {

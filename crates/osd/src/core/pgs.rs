@@ -124,9 +124,10 @@ impl Osd {
                 self.pending_requests.pg_temp.insert(pgid, acting);
             }
             PgEffect::ReadObject { token, object, from, step_bytes, lost, is_delta, patch } => {
-                let query = match is_delta {
-                    true => Query::Delta { object: object.clone(), from, step_bytes, patch },
-                    false => Query::Object { object: object.clone(), from, step_bytes, lost },
+                let query = if is_delta {
+                    Query::Delta { object: object.clone(), from, step_bytes, patch }
+                } else {
+                    Query::Object { object: object.clone(), from, step_bytes, lost }
                 };
                 if self.is_pushed_from_here(pgid, &object) {
                     self.wait_for_turn(pgid, object, Piece::Read { token, query });

@@ -92,7 +92,7 @@ fn is_active(pg: &Pg) -> bool {
 impl Osd {
     fn removed_snaps<'a>(&self, pool: &'a Pool) -> Cow<'a, SnapRanges> {
         let mut removed = Cow::Borrowed(&pool.removed_snaps);
-        if self.config.pg.canary(Canary::TrimAheadOfMap) {
+        if Canary::TrimAheadOfMap.is_on() {
             for snap in pool.removed_snaps.beyond(&SnapRanges::default()) {
                 removed.to_mut().insert(SnapId(snap.0.saturating_sub(1)));
             }
@@ -216,7 +216,7 @@ impl Osd {
         }
         let completes = is_building && next.is_none();
         let mut change = IndexChange { completes, ..move_entries(&clones, is_building) };
-        if self.config.pg.canary(Canary::ForgetKeptClones) {
+        if Canary::ForgetKeptClones.is_on() {
             change.add.retain(|(snap, clone)| *snap == clone.snap);
         }
         clones.retain(|found| found.usage == CloneUse::ToCheck && !is_building);

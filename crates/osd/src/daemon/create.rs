@@ -64,7 +64,6 @@ pub enum CreateError {
     Store {
         /// File or device of the store.
         path: PathBuf,
-        /// Error of the store.
         source: StoreError,
     },
     /// The first transaction failed.

@@ -19,7 +19,6 @@ use std::task::{Context, Poll};
 /// Peer of a connection.
 #[derive(Clone, Debug)]
 pub enum Who {
-    /// A client.
     Client(Sender),
     /// Another OSD that connected to this one.
     Peer(OsdId),

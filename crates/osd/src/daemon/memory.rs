@@ -27,7 +27,6 @@ const PAGES_BYTES_MIN: usize = 16 << 20;
 pub struct Memory {
     /// Size of its store.
     pub store_bytes: u64,
-    /// Memory of its machine.
     pub machine_bytes: u64,
     /// Memory for the whole OSD, if it is not the default.
     pub target_bytes: Option<u64>,

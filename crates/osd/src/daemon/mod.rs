@@ -131,7 +131,6 @@ pub enum OsdError {
     Store {
         /// File or device of the store.
         path: PathBuf,
-        /// Error of the store.
         source: StoreError,
     },
     /// The store has an outdated format or was not created for an OSD: its log is too short.

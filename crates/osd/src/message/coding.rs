@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 /// A fast-path write to an object that has shards.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PeerCodedWrite {
-    /// The write.
     pub write: PeerWrite,
     /// See [`Coded::encode`].
     pub coded: Bytes,
@@ -35,7 +34,6 @@ impl PeerCodedWrite {
 pub struct PeerShelf {
     /// Number of the message on its lane of this link.
     pub seq: u64,
-    /// The message.
     pub message: ShelfMessage,
 }
 

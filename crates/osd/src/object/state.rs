@@ -371,7 +371,6 @@ impl ObjectState {
         Ok(state)
     }
 
-    /// Returns whether the object exists.
     pub fn exists(&self) -> bool {
         self.exists
     }
@@ -440,7 +439,6 @@ impl ObjectState {
             && self.xattrs_len + snaps_len + Coded::LEN_MAX <= CLIENT_XATTRS_LEN_MAX
     }
 
-    /// Watchers of the object.
     pub fn watchers(&self) -> &[Watcher] {
         self.watchers.as_deref().map_or(&[], Vec::as_slice)
     }

@@ -74,7 +74,6 @@ pub enum ReadNeeded {
 /// Answer to a [`ReadNeeded`]: the variant of the same name, or [`ReadResult::Unreadable`].
 #[derive(Clone, Debug)]
 pub enum ReadResult {
-    /// State of the object.
     Attrs(ObjectState),
     /// Data with the store's checksums.
     Data(ReadData),

@@ -35,7 +35,6 @@ impl From<ErrorCode> for Stop {
     }
 }
 
-/// Fails with a code.
 pub fn fail<T>(code: ErrorCode) -> Result<T, Stop> {
     Err(Stop::Fail(code))
 }

@@ -8,7 +8,6 @@ const MAGIC: &[u8] = b"cairnmap";
 /// What a rebuild needs of one OSD.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ExportedMaps {
-    /// The OSD.
     pub osd: OsdId,
     /// Its store.
     pub uuid: OsdUuid,

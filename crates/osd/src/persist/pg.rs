@@ -273,9 +273,10 @@ impl PgWriter {
             }
         }
         for (object, is_partial) in partial {
-            match is_partial {
-                true => set.put(&object_key(PARTIAL, object), object),
-                false => gone.push(object_key(PARTIAL, object)),
+            if is_partial {
+                set.put(&object_key(PARTIAL, object), object)
+            } else {
+                gone.push(object_key(PARTIAL, object))
             }
         }
         if let Some(past) = &txn.past_intervals {

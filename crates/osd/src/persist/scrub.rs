@@ -232,9 +232,10 @@ impl Scrubbing {
                 }
             }
         }
-        match checksums.is_empty() {
-            true => found.offset = found.len,
-            false => found.pass(&checksums),
+        if checksums.is_empty() {
+            found.offset = found.len;
+        } else {
+            found.pass(&checksums)
         }
         Ok(Step::Again(self.into()))
     }

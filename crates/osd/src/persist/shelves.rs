@@ -18,7 +18,6 @@ const LOST_XATTR: &str = "_x";
 const PAGE_VERSIONS: usize = 16;
 
 impl Writer {
-    /// Transaction of a shelf.
     pub fn shelf(&mut self, shelf: Shelf, change: ShelfChange) -> (Transaction, Purpose) {
         let pg = shelf.collection();
         let mut ops = Vec::from_iter(self.shelves.insert(pg).then_some(Op::CreateCollection(pg)));
@@ -35,9 +34,10 @@ impl Writer {
                         checksums: whole_block_sums(offset, run),
                     });
                 }
-                edits.push(match put.lost.is_empty() {
-                    true => Edit::RemoveXattr(LOST_XATTR.into()),
-                    false => Edit::SetXattrs(vec![(LOST_XATTR.into(), put.lost.to_bitmap().into())]),
+                edits.push(if put.lost.is_empty() {
+                    Edit::RemoveXattr(LOST_XATTR.into())
+                } else {
+                    Edit::SetXattrs(vec![(LOST_XATTR.into(), put.lost.to_bitmap().into())])
                 });
                 ops.push(Op::Object(pg, shard, edits));
             }

@@ -37,7 +37,6 @@ pub struct Writer {
     pub maps: MapsKept,
     /// Memory for log entries until the store has made a checkpoint.
     pub arena: cairn_wire::Arena<8192>,
-    /// Collections of the shelves.
     pub shelves: std::collections::BTreeSet<PgId>,
 }
 

@@ -3,8 +3,7 @@
 //!
 //! Messages in flight are changed in a few bytes, so that they stay plausible. Some clusters receive the
 //! changed messages themselves. Otherwise copies of single OSDs and groups receive them (`liar.rs`), which is
-//! a thousand times cheaper. `CAIRN_HOSTILE_INPUTS=n` makes the run longer, `CAIRN_HOSTILE_SEED=n` runs one
-//! seed.
+//! a thousand times cheaper.
 
 mod liar;
 mod lone_group;
@@ -15,12 +14,13 @@ pub use liar::{Heard, Liar};
 use crate::core::world::{MS, SECOND, World};
 use bytes::Bytes;
 use cairn_core::kit::Rng;
+use cairn_core::kit::storms;
 use cairn_osd::core::{PeerMessage, Received};
 use cairn_osd::message::{PeerAck, PeerHeard, PeerHello, PeerLeases, PeerWelcome, from_frame, to_frame};
 use cairn_pg::{Body, Piece};
 use cairn_types::{OsdId, Timestamp};
 use cairn_wire::ceph::Writer;
-use cairn_wire::fuzzing::{garble, storms};
+use cairn_wire::fuzzing::garble;
 use cairn_wire::op::{OpKind, OpRequest, WatchAction};
 use cairn_wire::{Lane, Payload};
 use liar::Victim;

@@ -7,8 +7,8 @@ use cairn_types::OsdId;
 use cairn_wire::Lane;
 
 fn world(seed: u64, canary: Option<Canary>) -> World {
-    let mut world = World::new(seed, 3);
-    world.config.pg.canary = canary;
+    let world = World::new(seed, 3);
+    Canary::set(canary);
     world
 }
 

@@ -9,7 +9,7 @@ use cairn_wire::{ErrorCode, Payload};
 /// A cluster with the object `a`, its primary, and another of its OSDs.
 fn with_object(canary: Option<Canary>) -> (World, OsdId, OsdId) {
     let mut world = World::new(1, 3);
-    world.config.pg.canary = canary;
+    Canary::set(canary);
     world.start_all();
     world.write(1, "a", 0, b"one");
     let acting = world.acting(world.pg_of(&world.object("a")));

@@ -53,7 +53,7 @@ fn give_up(world: &mut World) {
 
 fn first_read_after_a_loss(canary: Option<Canary>) -> (World, ErrorCode) {
     let mut world = World::new(1, 3);
-    world.config.pg.canary = canary;
+    Canary::set(canary);
     world.start_all();
     write_all(&mut world, b"data");
     replace(&mut world, &ALL);

@@ -1,7 +1,4 @@
 //! Cores of several OSDs in one process, with simulated stores, network, monitor and clients.
-//!
-//! `CAIRN_OSD_SEEDS=n` makes `storms` longer; `CAIRN_OSD_SEED=n CAIRN_OSD_TRACE=1 cargo test -p cairn-osd
-//! --test all one_storm -- --nocapture` shows one seed.
 
 mod ceph;
 mod deltas;

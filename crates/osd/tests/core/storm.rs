@@ -2,6 +2,7 @@
 
 use crate::core::world::{Cable, MS, SECOND, World};
 use bytes::Bytes;
+use cairn_core::kit::seeds;
 use cairn_types::{Level, OsdId};
 use cairn_wire::op::OpKind;
 use cairn_wire::{ErrorCode, Payload};
@@ -129,10 +130,6 @@ fn judge(world: &mut World, appended: &BTreeMap<u64, (u64, u32)>) {
     }
 }
 
-pub fn seed(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}
-
 fn storm(seed: u64) {
     let mut world = World::new(seed, 3 + (seed % 2) as i32);
     // For half of the seeds, an object moves in as many pieces as it has omap entries.
@@ -149,25 +146,20 @@ fn storm(seed: u64) {
 
 #[test]
 fn storms() {
-    for n in 0..seed("CAIRN_OSD_SEEDS").unwrap_or(12) {
-        println!("seed {}", 1_000 + n);
-        storm(1_000 + n);
+    for seed in seeds::range(1_000..1_012) {
+        println!("seed {seed}");
+        storm(seed);
     }
 }
 
 /// The last fault of the cluster network stays.
 #[test]
 fn storms_on_two_networks() {
-    for seed in 0..seed("CAIRN_OSD_SEEDS").unwrap_or(6) {
+    for seed in seeds::range(0..6) {
         println!("seed {seed}");
         let mut world = World::new(seed, 3 + (seed % 2) as i32);
         world.has_public_network = true;
         world.start_all();
         run(&mut world, 120, false);
     }
-}
-
-#[test]
-fn one_storm() {
-    storm(seed("CAIRN_OSD_SEED").unwrap_or(1_000));
 }

@@ -6,6 +6,7 @@ use crate::store::{Store, Write, write_of};
 use bytes::Bytes;
 use cairn_ceph::osd::Effect as CephEffect;
 use cairn_core::kit::Rng;
+use cairn_core::kit::timeline::Timeline;
 use cairn_core::{Core, Now, Steady};
 use cairn_crush::placement::object_hash;
 use cairn_mon_api::{DaemonNews, Evidence, MapBatch, OsdCommand, PgCommand, Reply as MonReply, Request};
@@ -125,7 +126,7 @@ pub struct World {
     pub rng: Rng,
     pub now: u64,
     seq: u64,
-    queue: BTreeMap<(u64, u64), Ev>,
+    line: Timeline<Ev>,
     /// All epochs of the map.
     pub maps: Vec<OsdMap>,
     pub nodes: BTreeMap<OsdId, Node>,
@@ -259,7 +260,7 @@ impl World {
             rng: Rng::new(seed),
             now: 0,
             seq: 0,
-            queue: BTreeMap::new(),
+            line: Timeline::default(),
             maps: vec![map],
             nodes,
             conns: BTreeMap::new(),
@@ -297,7 +298,7 @@ impl World {
             hostile: None,
             garbled: 0,
             liar: None,
-            trace: std::env::var_os("CAIRN_OSD_TRACE").is_some(),
+            trace: cairn_core::kit::seeds::is_traced(),
         }
     }
 
@@ -324,7 +325,7 @@ impl World {
 
     fn at(&mut self, at: u64, ev: Ev) {
         self.seq += 1;
-        self.queue.insert((at.max(self.now), self.seq), ev);
+        self.line.at(cairn_core::Steady(at.max(self.now)), ev);
     }
 
     fn after(&mut self, from: u64, to: u64, ev: Ev) {
@@ -334,9 +335,8 @@ impl World {
 
     pub fn run(&mut self, us: u64) {
         let until = self.now + us;
-        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
-            self.now = entry.key().0;
-            let ev = entry.remove();
+        while let Some(ev) = self.line.next_until(cairn_core::Steady(until)) {
+            self.now = self.line.now().0;
             // Recording takes longer than everything else. Runs with a liar can be repeated by their seed
             // instead.
             if self.is_recorded && self.liar.is_none() || self.trace {

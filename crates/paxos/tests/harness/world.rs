@@ -10,6 +10,7 @@ use cairn_paxos::{
 use super::app::App;
 use super::check::{Check, Checker};
 use cairn_core::kit::Rng;
+use cairn_core::kit::timeline::Timeline;
 
 pub const MS: u64 = 1000;
 
@@ -112,8 +113,7 @@ pub struct World {
     pub setup: Setup,
     pub rng: Rng,
     pub now_us: u64,
-    queue: BTreeMap<(u64, u64), What>,
-    sequence: u64,
+    line: Timeline<What>,
     pub hosts: BTreeMap<MonId, Host>,
     pub cut: BTreeSet<(MonId, MonId)>,
     pub weather: Weather,
@@ -135,8 +135,7 @@ impl World {
         let mut world = World {
             rng: Rng::new(setup.seed),
             now_us: 0,
-            queue: BTreeMap::new(),
-            sequence: 0,
+            line: Timeline::default(),
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             weather: Weather::default(),
@@ -222,9 +221,9 @@ impl World {
         host.held.clear();
         host.timer = None;
         let now = host.clock(now_us);
+        Canary::set(canary);
         match Node::restore(id, timing, host.disk.clone(), host.app.slot, seed, now) {
-            Ok(mut node) => {
-                node.set_canary(canary);
+            Ok(node) => {
                 host.node = Some(node);
                 self.drain(id);
             }
@@ -494,22 +493,18 @@ impl World {
     }
 
     fn schedule(&mut self, at: u64, what: What) {
-        self.sequence += 1;
-        self.queue.insert((at, self.sequence), what);
+        self.line.at(cairn_core::Steady(at), what);
     }
 
     /// Runs the simulation until `until_us` or the first failure.
     pub fn run_until(&mut self, until_us: u64) {
         while self.failure.is_none() {
-            let Some(entry) = self.queue.first_entry() else { break };
-            let (at, sequence) = *entry.key();
-            if at > until_us {
-                break;
-            }
-            let what = entry.remove();
+            let Some(what) = self.line.next_until(cairn_core::Steady(until_us)) else { break };
+            let at = self.line.now().0;
             self.now_us = at;
             self.steps += 1;
-            self.digest = (self.digest ^ at ^ sequence.rotate_left(40)).wrapping_mul(0x100_0000_01b3);
+            self.digest =
+                (self.digest ^ at ^ (self.line.len() as u64).rotate_left(40)).wrapping_mul(0x100_0000_01b3);
             match what {
                 What::Deliver { from, to, message } => self.handle(to, Event::Message { from, message }),
                 What::Timer { mon, generation } => {

@@ -2,7 +2,7 @@
 //! primary serves.
 
 use super::Peer;
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::effect::Effect;
 use crate::event::Timer;
 use crate::info::History;
@@ -46,7 +46,7 @@ impl Pg {
         // An OSD that has answered in this interval has given up its lease.
         self.peering.infos.keys().for_each(|osd| self.leases.forget(*osd));
         self.peering.serve_after = self.leases.others_until(self.whoami);
-        if self.config.canary(Bug::IgnorePriorLease) {
+        if Canary::IgnorePriorLease.is_on() {
             self.peering.serve_after = self.now;
         }
     }

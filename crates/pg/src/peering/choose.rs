@@ -1,6 +1,6 @@
 //! Choice of the authoritative log and the acting set. It depends only on the copies' infos and the map.
 
-use crate::config::{Canary as Bug, Config};
+use crate::Canary;
 use crate::info::PgInfo;
 use crate::interval::PgMap;
 use crate::version::Version;
@@ -40,7 +40,7 @@ fn authority(mut heads: Vec<Version>, committed_to: Version) -> Option<Version> 
 }
 
 /// Chooses log and acting set; `None` if no complete copy took part in the newest activation.
-pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Config) -> Option<Choice> {
+pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap) -> Option<Choice> {
     let whole = |info: &&PgInfo| !info.is_incomplete();
     let started = infos.values().map(|info| info.history.last_epoch_started).max()?;
     let max_started = infos
@@ -55,11 +55,11 @@ pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Con
     // committed.
     let newest = infos.iter().filter(|(_, info)| info.last_epoch_started >= max_started);
     let committed_to = newest.clone().map(|(_, info)| info.committed_to).max()?;
-    let committed_to = if config.canary(Bug::IgnoreCommittedTo) { Version::ZERO } else { committed_to };
+    let committed_to = if Canary::IgnoreCommittedTo.is_on() { Version::ZERO } else { committed_to };
     let candidates = newest.filter(|(_, info)| whole(info));
     let heads: Vec<Version> = candidates.clone().map(|(_, info)| info.last_update).collect();
     let oldest = heads.iter().min().copied();
-    let head = if config.canary(Bug::TakeOldestLog) { oldest? } else { authority(heads, committed_to)? };
+    let head = if Canary::TakeOldestLog.is_on() { oldest? } else { authority(heads, committed_to)? };
     let (&auth, _) = candidates.filter(|(_, info)| info.last_update == head).min_by_key(|(osd, info)| {
         let here = Reverse((map.primary == Some(**osd), map.up_primary == Some(**osd)));
         (info.log_tail, here, **osd)
@@ -76,14 +76,10 @@ pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Con
 }
 
 /// Chooses for a group that was given up. A target of a backfill may know of an activation that no complete copy has seen.
-pub(crate) fn choose_from_rest(
-    infos: &BTreeMap<OsdId, &PgInfo>,
-    map: &PgMap,
-    config: &Config,
-) -> Option<Choice> {
+pub(crate) fn choose_from_rest(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap) -> Option<Choice> {
     let mut rest: BTreeMap<OsdId, PgInfo> = infos.iter().map(|(osd, info)| (*osd, (*info).clone())).collect();
     rest.values_mut().for_each(|info| info.history.last_epoch_started = Epoch(0));
-    let choice = choose(&rest.iter().map(|(osd, info)| (*osd, info)).collect(), map, config)?;
+    let choice = choose(&rest.iter().map(|(osd, info)| (*osd, info)).collect(), map)?;
     Some(Choice { falls_short: false, ..choice })
 }
 
@@ -207,7 +203,7 @@ mod tests {
     }
 
     fn decide(infos: &[(i32, PgInfo)], map: &PgMap) -> Option<Choice> {
-        choose(&infos.iter().map(|(osd, info)| (OsdId(*osd), info)).collect(), map, &Config::default())
+        choose(&infos.iter().map(|(osd, info)| (OsdId(*osd), info)).collect(), map)
     }
 
     #[test]

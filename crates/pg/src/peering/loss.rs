@@ -2,8 +2,8 @@
 //! objects that are gone would read as zeros.
 
 use super::prior::{is_decided, lost_through};
+use crate::Canary;
 use crate::Pg;
-use crate::config::Canary;
 use crate::effect::Reply;
 use crate::info::PgInfo;
 use crate::interval::PgMap;
@@ -29,7 +29,7 @@ impl Pg {
         let activated =
             infos.values().filter(|info| !info.is_incomplete()).map(|info| info.last_epoch_started);
         let started = activated.fold(self.info.history.last_epoch_started, Epoch::max);
-        let is_checked = !self.config.canary(Canary::ServeWithoutLostData);
+        let is_checked = !Canary::ServeWithoutLostData.is_on();
         match lost_through(&self.past, started, map, infos)
             .filter(|_| is_checked && is_decided(&self.past, started, map, infos))
         {

@@ -9,7 +9,7 @@ mod deadline;
 mod loss;
 mod prior;
 
-use crate::config::Canary as Bug;
+use crate::Canary;
 use crate::effect::{Effect, LogChange, MonitorRequest};
 use crate::event::Timer;
 use crate::info::PgInfo;
@@ -115,7 +115,7 @@ impl Pg {
             return;
         }
         let created = self.info.history.epoch_created;
-        let forget = self.config.canary(Bug::ForgetUpThru);
+        let forget = Canary::ForgetUpThru.is_on();
         let first_map = self.map.is_none();
         let new_interval = self.past.advance(self.map.as_ref(), &map, created, forget);
         if new_interval {
@@ -298,9 +298,9 @@ impl Pg {
         let started = self.info.history.last_epoch_started;
         let choice = match self.loss(map, &infos) {
             Loss::Unaccepted => return self.fail_as_lost(),
-            Loss::GivenUp => choose_from_rest(&infos, map, &self.config),
+            Loss::GivenUp => choose_from_rest(&infos, map),
             Loss::None if without_witness(&self.past, started, map, &infos).is_some() => None,
-            Loss::None => choose(&infos, map, &self.config),
+            Loss::None => choose(&infos, map),
         };
         // Changes that no available copy has may be on a disk that is down. If there is no such disk to wait
         // for, they are lost.
@@ -385,7 +385,7 @@ impl Pg {
     ) {
         self.log.apply_merge(&merge);
         let mut fates = object_fates(&merge, &self.log, &self.missing, &self.info.last_backfill);
-        if self.config.canary(Bug::SkipDivergentRollback) {
+        if Canary::SkipDivergentRollback.is_on() {
             fates.retain(|object, _| !divergent.contains(object));
         }
         let undone_bytes: usize = self.missing.iter().map(|(_, item)| item.undone_bytes()).sum();
@@ -411,7 +411,7 @@ impl Pg {
                 }
             }
             let item = match fate {
-                ObjectFate::Missing(item) if !self.config.canary(Bug::ForgetMissingObject) => Some(item),
+                ObjectFate::Missing(item) if !Canary::ForgetMissingObject.is_on() => Some(item),
                 ObjectFate::Missing(_) | ObjectFate::Present => None,
                 ObjectFate::Relabel(version) => {
                     draft.objects.push(StoreChange::Relabel { object: object.clone(), version });
@@ -504,7 +504,7 @@ impl Pg {
         if self.state != State::WaitUpThru {
             self.set_state(State::WaitUpThru);
         }
-        if recorded || !self.has_min_size() || self.config.canary(Bug::ActivateWithoutUpThru) {
+        if recorded || !self.has_min_size() || Canary::ActivateWithoutUpThru.is_on() {
             self.peering.reservation = None;
             self.activate();
         } else if self.peering.reservation.is_none() {

@@ -1,8 +1,5 @@
 //! Seeded simulation of one placement group. The core runs as in a daemon, under crashes, power loss, pauses,
 //! network partitions and replaced disks. All random numbers come from one seed.
-//!
-//! `CAIRN_SIM_SEED=n CAIRN_SIM_TRACE=1 cargo nextest run -p cairn-pg one_seed --no-capture` shows one seed;
-//! `CAIRN_SIM_SEEDS=n` makes `many_seeds` longer.
 
 mod authority;
 mod checker;
@@ -11,6 +8,7 @@ mod store;
 mod world;
 
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_pg::{Canary, Config};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -31,6 +29,7 @@ fn run(seed: u64, canary: Option<Canary>) -> Result<Report, Violation> {
 
 /// Runs one seed, with a digest of its log that begins with a number.
 fn run_from(seed: u64, canary: Option<Canary>, digest: Option<u64>) -> Result<Report, Violation> {
+    Canary::set(canary);
     let mut rng = Rng::new(seed ^ 0x5e7u64);
     let size = if rng.one_in(5) { 2 } else { 3 };
     let setup = Setup {
@@ -40,7 +39,7 @@ fn run_from(seed: u64, canary: Option<Canary>, digest: Option<u64>) -> Result<Re
         objects: rng.between(2, 7) as usize,
         clients: rng.between(2, 4) as usize,
         // Shorter and longer than the detection of a partition.
-        config: Config { canary, lease_ms: if rng.one_in(2) { 150 } else { 900 }, ..sim_config() },
+        config: Config { lease_ms: if rng.one_in(2) { 150 } else { 900 }, ..sim_config() },
     };
     // A log is taken over entry by entry, a few entries at once, or as a whole.
     let step_bytes = [1, 2_000, 1 << 20][rng.below(3) as usize];
@@ -80,22 +79,10 @@ fn fill_disks(world: &mut World, rng: &mut Rng, until: u64) {
     osds.into_iter().for_each(|osd| world.set_full(osd, false));
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}
-
-#[test]
-fn one_seed() {
-    let seed = number("CAIRN_SIM_SEED").unwrap_or(1);
-    if let Err(violation) = run(seed, None) {
-        panic!("seed {seed}: {violation:?}");
-    }
-}
-
 #[test]
 fn many_seeds() {
-    let first = number("CAIRN_SIM_FIRST").unwrap_or(0);
-    let count = number("CAIRN_SIM_SEEDS").unwrap_or(150);
+    let first = seeds::first(0);
+    let count = seeds::runs(150);
     let (mut events, mut operations, mut virtual_us) = (0, 0, 0);
     let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
     let mut failed = Vec::new();

@@ -240,7 +240,8 @@ fn a_resend_is_known_however_much_others_wrote_meanwhile() {
 
 #[test]
 fn a_resend_is_carried_out_twice_if_only_the_log_knows_it() {
-    let config = Config { canary: Some(Canary::ForgetTrimmedRequests), ..short_log() };
+    Canary::set(Some(Canary::ForgetTrimmedRequests));
+    let config = short_log();
     let mut world = cluster(3, config);
     write_on_while_client_0_is_cut_off(&mut world);
     world.cut_client(0, false);
@@ -516,7 +517,8 @@ fn a_change_that_two_of_three_stores_have_outlives_the_third() {
 
 /// One of `size` stores returns in an earlier state after a power loss on all OSDs.
 fn a_store_forgets(size: usize, canary: Option<Canary>) -> Result<(), Violation> {
-    let mut world = cluster_of(size, size, Config { canary, ..sim_config() });
+    Canary::set(canary);
+    let mut world = cluster_of(size, size, sim_config());
     done(&mut world, 0, Action::Set(1));
     world.run_until(world.now + SECOND);
     let all: Vec<OsdId> = world.nodes.keys().copied().collect();
@@ -606,7 +608,8 @@ fn taken_back(
 }
 
 fn made_again(by_primary: bool, fate: Fate, canary: Option<Canary>) -> Result<Vec<u64>, Violation> {
-    let config = Config { canary, ..sim_config() };
+    Canary::set(canary);
+    let config = sim_config();
     let mut tries = (0..40).filter_map(|seed| taken_back(seed, by_primary, 1, config, |_| Action::Append(9)));
     let (mut world, _, behind, requests) = tries.next().expect("a seed");
     match fate {
@@ -632,7 +635,8 @@ fn what_was_taken_back_is_made_again_when_nothing_else_is_left() {
 
 /// The only copy of an object has abandoned appends, and an operator gives the object up. Returns its content.
 fn given_up_with(appends: &[u64], is_resent: bool, canary: Option<Canary>) -> Vec<u64> {
-    let mut world = cluster_of(2, 2, Config { canary, ..sim_config() });
+    Canary::set(canary);
+    let mut world = cluster_of(2, 2, sim_config());
     world.authority.set_min_size(1);
     world.publish_maps();
     done(&mut world, 0, Action::Set(1));
@@ -722,7 +726,8 @@ fn what_was_taken_back_is_known_after_another_power_cut_and_made_again_after_two
 /// The client gives up, as a fenced one does, and another client reads. Then only rolled-back changes are
 /// left of the object. Returns the result of that read and the final content.
 fn seen_and_made_again(canary: Option<Canary>) -> (Vec<u64>, Vec<u64>) {
-    let config = Config { canary, ..sim_config() };
+    Canary::set(canary);
+    let config = sim_config();
     let mut tries = (0..40).filter_map(|seed| taken_back(seed, false, 1, config, |_| Action::Append(9)));
     let (mut world, ahead, behind, requests) = tries.next().expect("a seed");
     // Delays recovery.

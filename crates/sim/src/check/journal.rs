@@ -33,9 +33,10 @@ impl Journal {
     /// Fails if a read has already returned it.
     pub fn append_refused(&mut self, number: u64) -> Result<(), String> {
         self.appended.remove(&number);
-        match self.longest.contains(&number) {
-            true => Err(format!("append {number} was refused and was read before")),
-            false => Ok(()),
+        if self.longest.contains(&number) {
+            Err(format!("append {number} was refused and was read before"))
+        } else {
+            Ok(())
         }
     }
 

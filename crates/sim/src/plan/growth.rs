@@ -10,7 +10,6 @@ use cairn_types::OsdId;
 /// An action on one of the two pools, or on CRUSH. A request with a delay is made from the map of its time, and is
 /// sent that many milliseconds later.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "fields are described with their action")]
 pub enum Growth {
     /// Gives a pool `more` groups. If it `spreads`, `pgp_num` follows at once.
     Split { pool: usize, more: u32, spreads: bool },

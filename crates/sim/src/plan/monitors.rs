@@ -56,7 +56,6 @@ impl Ambush {
 /// The monitor that an operator removes, chosen among those that exist at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhichMon {
-    /// The leader.
     Leader,
     /// The monitor at this position in the order of numbers, modulo their count.
     Nth(u16),

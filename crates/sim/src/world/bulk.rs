@@ -21,7 +21,6 @@ pub(super) const BULK_CLIENTS: u16 = 4;
 /// First number of the large objects; that of the long omaps follows.
 const GIANT: u32 = 1 << 24;
 const OMAP: u32 = 2 << 24;
-/// Offset of the first cell.
 const FIRST_CELL_OFFSET: u64 = 13;
 /// Most operations in one request, as the protocol allows.
 const CELLS_AT_ONCE_MAX: u64 = 64;

@@ -2,7 +2,6 @@
 
 use super::osd::OsdProc;
 use super::{Ev, Kind, World};
-use crate::canary::Canary;
 use crate::plan::{DiskFault, Proc};
 use crate::rng::Rng;
 use crate::shape::Shape;
@@ -133,14 +132,8 @@ impl Disk {
     }
 
     /// Opens the store, reads the state that an OSD needs to start, and begins a new incarnation.
-    pub fn start(&mut self, canary: Option<Canary>, drawn: u32) -> Result<Host, PersistError> {
-        let canary = if let Some(Canary::Store(canary)) = canary { Some(canary) } else { None };
-        let mut engine = Engine::open_with_canary(
-            self.medium.reopen(),
-            &open_options(),
-            Box::new(Inline::default()),
-            canary,
-        )?;
+    pub fn start(&mut self, drawn: u32) -> Result<Host, PersistError> {
+        let mut engine = Engine::open(self.medium.reopen(), &open_options(), Box::new(Inline::default()))?;
         engine.never_wait();
         // From 16 KiB to 2 MiB, so that most of these small stores evict blocks.
         engine.set_dirty_bytes(16 << 10 << (drawn % 8));

@@ -2,7 +2,6 @@
 //! its connections are not tested here.
 
 use super::{Ev, Kind, World};
-use crate::canary::Canary;
 use crate::plan::Proc;
 use cairn_core::{Core, Now};
 use cairn_mgr::core::{Balancing, Effect, Event, Mgr};
@@ -26,8 +25,6 @@ impl World {
                 interval: Duration::from_secs(1),
                 steady_for: Duration::from_secs(2),
                 pgs_per_osd: 4,
-                canary: (self.canary == Some(Canary::NoHysteresis))
-                    .then_some(cairn_mgr::core::Canary::NoHysteresis),
                 ..Balancing::default()
             };
             self.mgr = Some(Mgr::new(NAME, addr).with_balancing(balancing));

@@ -376,6 +376,7 @@ impl World {
         canary: Option<Canary>,
         trace: Option<Listener>,
     ) -> World {
+        crate::canary::set(canary);
         let machines = power::machines(&shape, &mut Rng::fork(seed, "clocks"));
         let mut world = World {
             machines,

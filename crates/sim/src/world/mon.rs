@@ -4,7 +4,6 @@ use super::members::mon_name;
 use super::net::{ConnKey, Packet};
 use super::partial::Transit;
 use super::{Ev, Kind, World};
-use crate::canary::Canary;
 use crate::network::{Fate, HostId};
 use crate::plan::{Phase, Proc};
 use cairn_core::{Core, Steady};
@@ -118,7 +117,7 @@ impl World {
     }
 
     pub(super) fn start_mon(&mut self, n: u16) {
-        let (incarnation, now, canary) = (self.rng_mon.next(), self.mon_now(n), self.canary);
+        let (incarnation, now) = (self.rng_mon.next(), self.mon_now(n));
         let Some(mon) = self.mons.get_mut(&n) else { return };
         mon.life += 1;
         // A process knows the addresses of the monitors that its files name, and no others.
@@ -130,13 +129,7 @@ impl World {
         let setup =
             Setup { id, incarnation, timing: Timing::default(), log, checkpoint, mon_map, listen: None };
         match Monitor::start(setup, now) {
-            Ok(mut monitor) => {
-                if let Some(Canary::Paxos(canary)) = canary {
-                    monitor.set_canary(Some(canary));
-                }
-                if let Some(Canary::Placement(canary)) = canary {
-                    monitor.set_placement_canary(Some(canary));
-                }
+            Ok(monitor) => {
                 mon.monitor = Some(monitor);
                 self.tell_mon(n, Event::Tick);
             }

@@ -131,7 +131,7 @@ impl World {
         if !node.known || node.disk.hangs {
             return;
         }
-        let started = node.disk.start(canary, drawn);
+        let started = node.disk.start(drawn);
         let host = match started {
             Ok(host) => host,
             Err(error) if node.hurt || node.disk.may_lack_record => {
@@ -168,19 +168,10 @@ impl World {
             // A week in little more than a minute.
             (config.scrub_after_ms, config.scrub_within_ms) = (10_000, 60_000);
         }
-        if let Some(Canary::Pg(canary)) = canary {
-            config.pg.canary = Some(canary);
-        }
         // Objects of all kinds are folded, and within the short pauses of clients.
         (config.fold_prefix, config.fold_quiet_ms) = ("", 1_000);
         // Most objects of the other shapes would stay replicated.
         config.folds_thin_objects = self.shape.disk_bytes.is_empty();
-        if let Some(Canary::Coding(canary)) = canary {
-            config.coding_canary = Some(canary);
-        }
-        if canary == Some(Canary::Placement(cairn_mon::monitor::PlacementCanary::ShardsReserveNothing)) {
-            config.coding_canary = Some(cairn_coding::Canary::ShardsFillOsds);
-        }
         let removing = host.removing.clone();
         let mut maps = host.maps;
         if let (Some(Canary::ForgetBlocklist), Some((full, increments))) = (canary, &mut maps) {

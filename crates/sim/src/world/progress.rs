@@ -19,7 +19,6 @@ pub(super) struct Progress {
     served_at: BTreeMap<PgId, Instant>,
     /// Number of answered operations that were checked.
     waits: usize,
-    /// The host that is out.
     out: Option<HostId>,
 }
 

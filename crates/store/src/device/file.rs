@@ -364,9 +364,10 @@ impl BlockingDevice for FileMedium {
     }
 
     fn physical_sector_bytes(&self) -> u32 {
-        let physical = match self.is_block_device {
-            true => rustix::fs::ioctl_blkpbszget(&self.file).ok(),
-            false => physical_sector(&self.file).filter(|_| self.direct),
+        let physical = if self.is_block_device {
+            rustix::fs::ioctl_blkpbszget(&self.file).ok()
+        } else {
+            physical_sector(&self.file).filter(|_| self.direct)
         };
         // The format has only these two units.
         if physical.unwrap_or(0).max(self.geometry.sector_bytes) > 512 { 4096 } else { 512 }

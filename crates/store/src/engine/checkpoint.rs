@@ -153,14 +153,14 @@ impl<D: Device> Engine<D> {
                 self.checkpointing.oldest_evicted =
                     self.state.pending.evicted().oldest().map(|oldest| oldest.position);
                 self.counters.checkpoints += 1;
-                if self.has_canary(Canary::EarlyTrim) {
+                if Canary::EarlyTrim.is_on() {
                     self.log.trim(cut);
                 }
                 Step::InPlace { cut, batch, freed }
             }
             Step::InPlace { cut, batch, freed } => {
                 let in_place = self.state.pending.is_checkpoint_in_place();
-                if self.durable_seq >= cut && (in_place || self.has_canary(Canary::CheckpointBeforeData)) {
+                if self.durable_seq >= cut && (in_place || Canary::CheckpointBeforeData.is_on()) {
                     // The index library flushes before its commit takes effect, and that flush covers these
                     // blocks too. (So no test detects a canary that leaves this flush out.) But that is an
                     // implementation detail of the library.
@@ -222,8 +222,7 @@ impl<D: Device> Engine<D> {
         self.state.committed(index_bytes)?;
         self.state.pending.end_checkpoint();
         self.log.trim(cut);
-        self.log
-            .keep_from(self.checkpointing.oldest_evicted.filter(|_| !self.has_canary(Canary::TrimEvicted)));
+        self.log.keep_from(self.checkpointing.oldest_evicted.filter(|_| !Canary::TrimEvicted.is_on()));
         // The commit may have moved the mirror.
         self.audit.is_active = true;
         self.starved = false;

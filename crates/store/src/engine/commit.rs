@@ -246,7 +246,7 @@ impl<D: Device> Engine<D> {
         for key in &plan.keys {
             self.unstable.insert(key.clone(), seq);
         }
-        if self.has_canary(Canary::EarlyReuse) {
+        if Canary::EarlyReuse.is_on() {
             self.state.release_freed();
         }
         let mut arriving = 0;
@@ -410,7 +410,7 @@ impl<D: Device> Engine<D> {
         if !matches!(self.commit, Commit::Idle) || self.failure.is_some() {
             return;
         }
-        let early = self.has_canary(Canary::RecordBeforeData);
+        let early = Canary::RecordBeforeData.is_on();
         let mut count = 0;
         let mut bytes = 0;
         let (mut unflushed, mut awaited) = (None, 0);
@@ -431,7 +431,7 @@ impl<D: Device> Engine<D> {
         if count == 0 {
             return;
         }
-        if let Some(last_seq) = unflushed.filter(|_| !early && !self.has_canary(Canary::FlushLeftOut)) {
+        if let Some(last_seq) = unflushed.filter(|_| !early && !Canary::FlushLeftOut.is_on()) {
             self.commit = Commit::FlushingData { last_seq };
             self.counters.flushes += 1;
             self.queue_io(Purpose::DataFlush, Io::Flush);
@@ -493,9 +493,9 @@ impl<D: Device> Engine<D> {
             && self.staged.is_empty()
             && self.reads.len() == 0
             && self.backlog.is_empty();
-        let durable = group.before_flush.is_none() && !self.has_canary(Canary::RecordNotDurable);
+        let durable = group.before_flush.is_none() && !Canary::RecordNotDurable.is_on();
         self.commit = Commit::Recording(group);
-        if self.has_canary(Canary::EarlyAcknowledgement) {
+        if Canary::EarlyAcknowledgement.is_on() {
             self.recorded();
         }
         if alone && durable {

@@ -138,7 +138,7 @@ impl<D: Device> Engine<D> {
                 self.moves.insert(id, ready);
                 continue;
             };
-            let is_current = self.state.copying.remove(&id).is_some() || self.has_canary(Canary::StaleMove);
+            let is_current = self.state.copying.remove(&id).is_some() || Canary::StaleMove.is_on();
             if is_current && can_move.is_ok_and(|can| can) && self.sequence_own(&ready.mutations) {
                 self.verified(ready.pg, ready.runs.iter().flat_map(|run| run.unit..run.unit + run.count));
             } else {

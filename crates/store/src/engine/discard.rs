@@ -82,7 +82,7 @@ impl<D: Device> Engine<D> {
     /// Makes blocks available for allocation.
     fn discarded(&mut self, run: Run) {
         // With this canary they were released long ago.
-        if !self.has_canary(Canary::EarlyReuse) {
+        if !Canary::EarlyReuse.is_on() {
             self.state.alloc.release(run);
         }
     }

@@ -51,7 +51,6 @@ pub use read::{ReadData, ReadRequest};
 pub use scrub::ScrubRange;
 
 use crate::alloc::Run;
-use crate::canary::Canary;
 use crate::device::crypt::Crypt;
 use crate::device::fetch::Fetch;
 use crate::device::{BufferPool, Completion, Device, Io, Wait};
@@ -228,7 +227,6 @@ pub struct Engine<D: Device> {
     failure: Option<StoreError>,
     stops_at_refusal: bool,
     counters: Counters,
-    canary: Option<Canary>,
 }
 
 impl<D: Device> Engine<D> {
@@ -360,18 +358,6 @@ impl<D: Device> Engine<D> {
     /// The device's waker.
     pub fn waker(&self) -> Arc<dyn crate::device::Waker> {
         self.device.raw().waker()
-    }
-
-    /// Enables a deliberate bug, or disables it with `None`.
-    #[cfg(any(test, feature = "canary"))]
-    pub fn set_canary(&mut self, canary: Option<Canary>) {
-        self.canary = canary;
-        self.state.frees_shared = canary == Some(Canary::EarlySharedFree);
-        self.state.read_cache.keeps_stale = canary == Some(Canary::StaleRead);
-    }
-
-    pub(crate) fn has_canary(&self, canary: Canary) -> bool {
-        cfg!(any(test, feature = "canary")) && self.canary == Some(canary)
     }
 
     fn check(&self) -> Result<(), StoreError> {

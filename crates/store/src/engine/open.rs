@@ -87,7 +87,6 @@ impl Default for OpenOptions {
     }
 }
 
-/// Layout of a new store on a device.
 fn layout(device: &dyn BlockingDevice, options: &CreateOptions) -> Result<Superblock, StoreError> {
     let geometry = device.geometry();
     let device_bytes = geometry.len_bytes / BLOCK_BYTES * BLOCK_BYTES;
@@ -197,7 +196,7 @@ impl<D: Device> Engine<D> {
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(device: D, options: &OpenOptions, runner: Box<dyn IndexRunner>) -> Result<Self, StoreError> {
-        Self::open_with(device, None, options, runner, None)
+        Self::open_with_key(device, None, options, runner)
     }
 
     /// As [`Self::open`], also for a store whose key is sealed.
@@ -209,32 +208,6 @@ impl<D: Device> Engine<D> {
         key: Option<&DiskKey>,
         options: &OpenOptions,
         runner: Box<dyn IndexRunner>,
-    ) -> Result<Self, StoreError> {
-        Self::open_with(device, key, options, runner, None)
-    }
-
-    /// As [`Self::open`], with a deliberate bug from the start.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
-    #[cfg(any(test, feature = "canary"))]
-    pub fn open_with_canary(
-        device: D,
-        options: &OpenOptions,
-        runner: Box<dyn IndexRunner>,
-        canary: Option<Canary>,
-    ) -> Result<Self, StoreError> {
-        let mut engine = Self::open_with(device, None, options, runner, canary)?;
-        engine.set_canary(canary);
-        Ok(engine)
-    }
-
-    fn open_with(
-        device: D,
-        key: Option<&DiskKey>,
-        options: &OpenOptions,
-        runner: Box<dyn IndexRunner>,
-        canary: Option<Canary>,
     ) -> Result<Self, StoreError> {
         let blocking = device.blocking();
         let mut superblock = Superblock::read(&*blocking)?;
@@ -256,7 +229,7 @@ impl<D: Device> Engine<D> {
         let device = Crypt::new(device, &superblock, key, pool.clone())?;
         let blocking = device.blocking();
         let repaired = super::reshape::prepare(&blocking, &mut superblock)?;
-        let (mut state, log, last_seq) = load_with(&blocking, &superblock, options, canary)?;
+        let (mut state, log, last_seq) = load(&blocking, &superblock, options)?;
         repaired
             .into_iter()
             .for_each(|place| state.index().mirroring.count_repair("the store's layout", place));
@@ -314,7 +287,6 @@ impl<D: Device> Engine<D> {
             failure: None,
             stops_at_refusal: options.stops_at_refusal,
             counters: Counters::default(),
-            canary: None,
         };
         if let Some(offset) = engine.log.damaged {
             engine.state.index().mirroring.count_repair("the log", offset);
@@ -331,15 +303,6 @@ pub(crate) fn load(
     superblock: &Superblock,
     options: &OpenOptions,
 ) -> Result<(State, Log, u64), StoreError> {
-    load_with(device, superblock, options, None)
-}
-
-fn load_with(
-    device: &Arc<dyn BlockingDevice>,
-    superblock: &Superblock,
-    options: &OpenOptions,
-    canary: Option<Canary>,
-) -> Result<(State, Log, u64), StoreError> {
     let (mut state, checkpoint) = State::open(device, superblock, options)?;
     let position = checkpoint.log_position;
     if position >= superblock.log_bytes || !position.is_multiple_of(superblock.log_unit_bytes.into()) {
@@ -355,7 +318,7 @@ fn load_with(
         // A checkpoint within a record, or any trace of a later one, shows that it was flushed.
         if next.is_none()
             && header.seq == next_seq
-            && canary != Some(Canary::TrustLastRecord)
+            && !Canary::TrustLastRecord.is_on()
             && super::torn::lacks_data(&**device, body.clone())
                 .map_err(|Malformed| damaged("it does not decode"))?
             && log.without_last().find_later(&**device, next_seq)?.is_none()
@@ -459,7 +422,7 @@ mod tests {
         let pg = PgId { pool: PoolId(1), seed: 0 };
         let mut engine = open(device);
         // As if the process was killed between the record's write and its flush.
-        engine.set_canary(Some(Canary::RecordNotDurable));
+        Canary::set(Some(Canary::RecordNotDurable));
         engine.submit(1, Transaction { ops: vec![Op::CreateCollection(pg)] }).unwrap();
         while engine.unfinished() > 0 {
             engine.poll(Wait::Event, &mut Vec::new()).unwrap();

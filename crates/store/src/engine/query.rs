@@ -28,7 +28,6 @@ pub struct Stat {
     pub xattrs: BTreeMap<String, Bytes>,
     /// Whether it has, or has had, omap entries.
     pub has_omap: bool,
-    /// Header of its omap.
     pub omap_header: Bytes,
 }
 
@@ -219,7 +218,7 @@ impl<D: Device> Engine<D> {
                 let is_next = shared.last().is_some_and(|(start, len)| start + len == at);
                 if slot.is_hole()
                     || slot.unit != self.state.slot(other.nid, block)?.unit
-                        && !(is_next && self.has_canary(Canary::WrongOverlap))
+                        && !(is_next && Canary::WrongOverlap.is_on())
                 {
                     continue;
                 }

@@ -28,7 +28,6 @@ const GAPS_MAX: usize = 2;
 pub struct ReadRequest {
     /// Collection of the object.
     pub pg: PgId,
-    /// ID of the object.
     pub object: ObjectKey,
     /// Byte offset in the object.
     pub offset: u64,
@@ -208,9 +207,10 @@ impl<D: Device> Engine<D> {
     fn start_read(&mut self, id: u64) {
         let Some(mut active) = self.reads.active.remove(&id) else { return };
         let mut attempts = std::mem::take(&mut active.attempts);
-        let resolved = match self.unstable.contains_key(&active.key) {
-            true => None,
-            false => self.attempt(&mut attempts, |engine| engine.resolve(id, &mut active)),
+        let resolved = if self.unstable.contains_key(&active.key) {
+            None
+        } else {
+            self.attempt(&mut attempts, |engine| engine.resolve(id, &mut active))
         };
         let Some(resolved) = resolved else {
             active.attempts = attempts;
@@ -410,7 +410,7 @@ impl<D: Device> Engine<D> {
             return;
         }
         if active.error.is_none()
-            && !self.has_canary(Canary::NoChecksum)
+            && !Canary::NoChecksum.is_on()
             && let Some((block, slot, read_at, found)) = first_damaged(&active)
         {
             active.tries += 1;
@@ -571,7 +571,7 @@ mod tests {
         let nid = engine.state.head(&object_key(PG, &object("object"))).unwrap().unwrap().nid;
         let device_offset = engine.state.slot(nid, 1).unwrap().unit * BLOCK_BYTES;
         medium.rot(device_offset + 100, 3);
-        engine.set_canary(canary);
+        Canary::set(canary);
         (read(&mut engine, false), device_offset)
     }
 

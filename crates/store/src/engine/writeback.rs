@@ -16,7 +16,7 @@ impl<D: Device> Engine<D> {
         if self.writebacks > WRITEBACK_DEPTH / 2 {
             return;
         }
-        let durable = if self.has_canary(Canary::EarlyWriteBack) { u64::MAX } else { self.durable_seq };
+        let durable = if Canary::EarlyWriteBack.is_on() { u64::MAX } else { self.durable_seq };
         // Write in bursts, because a flush takes as long beside a few writes as beside many. The best
         // time is when there are no requests.
         let bound = match (self.is_resting, self.is_writing_back) {
@@ -32,7 +32,7 @@ impl<D: Device> Engine<D> {
             0
         };
         self.is_writing_back = self.state.pending.bytes() > bound + evictable;
-        let is_in_background = self.is_writing_back || self.has_canary(Canary::EarlyWriteBack);
+        let is_in_background = self.is_writing_back || Canary::EarlyWriteBack.is_on();
         while self.writebacks < WRITEBACK_DEPTH && self.failure.is_none() {
             let due = match self.next_for_checkpoint(durable) {
                 Some(due) => due,

@@ -61,7 +61,6 @@ impl FeatureBits {
         (mask != 0).then_some(FeatureBits(mask))
     }
 
-    /// The bits as a mask.
     pub fn mask(self) -> u64 {
         self.0
     }

@@ -22,7 +22,6 @@ const BLOCKS_MAX: u64 = OBJECT_BYTES_MAX / BLOCK_BYTES;
 /// One step of a transaction. Applying the same steps to the same state gives the same state.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Mutation {
-    /// Creates a collection.
     PutCollection(PgId),
     /// Removes a collection.
     DropCollection(PgId),

@@ -21,7 +21,6 @@ pub struct Header {
     pub count: u32,
     /// Length of the body, in bytes.
     pub body_bytes: u32,
-    /// CRC-32 of the body.
     pub body_crc: u32,
 }
 

@@ -118,12 +118,10 @@ impl Default for Shard {
 pub enum ShardValue {
     /// The shard itself.
     Own(Box<Shard>),
-    /// Key of a common shard.
     Common(ShardKey),
 }
 
 impl ShardValue {
-    /// Encodes the value of a shard.
     pub fn encode(shard: &Shard) -> Vec<u8> {
         let Some((nid, number)) = shard.common else { return shard.encode() };
         let mut out = Vec::with_capacity(13);

@@ -22,7 +22,6 @@ pub enum Finding {
     /// An object is in a collection that does not exist.
     #[error("object {object} is in placement group {pg}, which the store does not have")]
     NoCollection {
-        /// Name of the object.
         object: Box<str>,
         /// Placement group of the object.
         pg: PgId,
@@ -40,7 +39,6 @@ pub enum Finding {
         "object {object} has byte {offset} at device offset {device_offset}, which is not in the data region"
     )]
     OutOfRange {
-        /// Name of the object.
         object: Box<str>,
         /// Byte offset in the object.
         offset: u64,
@@ -50,7 +48,6 @@ pub enum Finding {
     /// An object has a block after its end.
     #[error("object {object} of {size} bytes has a block at byte {offset} (device offset {device_offset})")]
     BeyondEnd {
-        /// Name of the object.
         object: Box<str>,
         /// Its size in bytes.
         size: u64,
@@ -116,7 +113,6 @@ pub enum Finding {
         "object {object} has {blocks} block(s) from byte {offset} at device offset {device_offset} that the free map marks as free"
     )]
     UsedButFree {
-        /// Name of the object.
         object: Box<str>,
         /// Offset of the first byte in the object.
         offset: u64,

@@ -56,7 +56,6 @@ impl Snapshot {
         })
     }
 
-    /// A family.
     pub fn family(&self, number: u64) -> Result<Option<Family>, StoreError> {
         let Some(families) = &self.families else { return Ok(None) };
         guarded(&self.panicked, || {

@@ -68,7 +68,6 @@ fn unwrap(slot: &Slot, shares: &[&Share]) -> Option<DiskKey> {
 }
 
 impl KeyArea {
-    /// An area with the key in the open.
     pub fn open(key: &DiskKey) -> Self {
         KeyArea(Form::Open(key.clone()))
     }
@@ -175,7 +174,6 @@ impl KeyArea {
         }
     }
 
-    /// Whether this is the key in the area.
     pub fn has(&self, key: &DiskKey) -> bool {
         key.check() == self.check()
     }

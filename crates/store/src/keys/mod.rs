@@ -56,7 +56,6 @@ pub enum KeyError {
 pub struct Locked {
     /// The OSD of the store.
     pub osd: OsdId,
-    /// Id of the store.
     pub store: [u8; 16],
     /// Its sealed key.
     pub area: KeyArea,
@@ -217,7 +216,6 @@ impl HolderKey {
 /// What a holder needs to compute its share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShareRequest {
-    /// Id of the store.
     pub store: [u8; 16],
     /// The key that the store drew when it was sealed.
     pub ephemeral: PublicKey,
@@ -226,7 +224,6 @@ pub struct ShareRequest {
 /// One holder's contribution to a store's key. It reveals nothing by itself.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
-    /// The key of the holder.
     pub holder: PublicKey,
     secret: [u8; 32],
 }

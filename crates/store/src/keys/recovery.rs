@@ -59,11 +59,10 @@ impl RecoveryKey {
             }
             is_mistyped = true;
         }
-        Err(KeyError::Malformed(match is_mistyped {
-            true => "its checksum does not match; look for a mistyped digit",
-            false => {
-                "it must be 11 groups of 4 hexadecimal digits, as `cairn node init` or `cairn encryption protect` printed them"
-            }
+        Err(KeyError::Malformed(if is_mistyped {
+            "its checksum does not match; look for a mistyped digit"
+        } else {
+            "it must be 11 groups of 4 hexadecimal digits, as `cairn node init` or `cairn encryption protect` printed them"
         }))
     }
 }

@@ -241,7 +241,7 @@ impl State {
             let count = self.refs(slot.unit)?;
             if count > 1 {
                 self.put_refs(slot.unit, count - 1);
-                if !self.frees_shared {
+                if !crate::Canary::EarlySharedFree.is_on() {
                     return Ok(());
                 }
             }

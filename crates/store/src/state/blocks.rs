@@ -183,9 +183,10 @@ impl Planner<'_> {
                 }
                 tracing::error!(%object, %error, "skipped a partial change of a damaged block");
                 self.plan.spoils = true;
-                return match self.is_own(head.nid, block, slot)? {
-                    true => self.spoil(head.nid, block, slot, found),
-                    false => self.spoil_copy(head.nid, block),
+                return if self.is_own(head.nid, block, slot)? {
+                    self.spoil(head.nid, block, slot, found)
+                } else {
+                    self.spoil_copy(head.nid, block)
                 };
             }
         }

@@ -92,7 +92,7 @@ impl State {
     ) -> Result<(), Misfit> {
         let mut family = self.take_family(member.family)?;
         for (place, new) in (first..).zip(slots) {
-            if self.frees_shared
+            if crate::Canary::EarlySharedFree.is_on()
                 && let Some(joint) = family.block(member, place).filter(Block::is_joint)
             {
                 self.let_go(joint.reference(), discard)?;

@@ -131,8 +131,6 @@ pub struct State {
     pub keeps_damage: bool,
     /// Whether transactions beyond the limit of the index are rejected. See [`OpenOptions::stops_at_refusal`].
     limits_index: bool,
-    /// See [`crate::canary::Canary::EarlySharedFree`].
-    pub frees_shared: bool,
     next_nid: u64,
     objects: u64,
     /// Length of the index entries at the last checkpoint, in bytes.
@@ -206,7 +204,6 @@ impl State {
             is_replaying: true,
             keeps_damage: false,
             limits_index: !options.stops_at_refusal,
-            frees_shared: false,
             next_nid: checkpoint.next_nid,
             objects: checkpoint.objects,
             index_bytes: checkpoint.index_bytes,
@@ -615,7 +612,6 @@ impl State {
         }
     }
 
-    /// The index.
     pub fn index(&self) -> &Arc<Index> {
         &self.index
     }

@@ -51,8 +51,6 @@ pub struct ReadCache {
     notes: Vec<(u64, u64)>,
     /// Number of blocks that long reads have missed.
     missed_blocks: u64,
-    /// See [`crate::canary::Canary::StaleRead`].
-    pub keeps_stale: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +78,6 @@ impl ReadCache {
             changed: vec![0; groups],
             notes: vec![(EMPTY, 0); frames.div_ceil(LONG_BLOCKS) * NOTES_PER_READ],
             missed_blocks: 0,
-            keeps_stale: false,
         }
     }
 
@@ -154,7 +151,7 @@ impl ReadCache {
 
     /// Forgets blocks that get new content.
     pub fn forget(&mut self, unit: u64, count: u64) {
-        if self.content.is_none() || self.keeps_stale {
+        if self.content.is_none() || crate::Canary::StaleRead.is_on() {
             return;
         }
         self.changes += 1;

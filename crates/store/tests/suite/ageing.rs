@@ -2,6 +2,7 @@
 
 use crate::sim_store::{BLOCK, PG, Sim, fsck, image, open_with, options};
 use bytes::Bytes;
+use cairn_core::kit::seeds;
 use cairn_store::device::Wait;
 use cairn_store::device::sim::{
     Cut, Fault, FaultRule, Image, OpKind, SimDevice, SimOptions, SplitMix64, Walker,
@@ -211,11 +212,11 @@ fn the_upgrade_and_moves_survive_a_power_cut_at_each_step() {
 
 /// Random changes of all versions, with the upgrade, power cuts and moves in between.
 fn history(seed: u64, canary: Option<Canary>) {
+    Canary::set(canary);
     let mut disk = Disk::new(300, seed);
     // More than a family has members, or few.
     let kept = if seed.is_multiple_of(2) { 70 } else { 3 };
     for step in 0..1_500 {
-        disk.store.engine.set_canary(canary);
         let (first, count) = (disk.rng.below(260), 1 + disk.rng.below(40));
         let (one, other) = (disk.any_version(), disk.any_version());
         match disk.rng.below(200) {
@@ -265,9 +266,8 @@ fn history(seed: u64, canary: Option<Canary>) {
 
 #[test]
 fn versions_keep_their_content_and_give_all_space_back() {
-    let first: Option<u64> = std::env::var("CAIRN_MODEL_SEED").ok().map(|seed| seed.parse().unwrap());
-    for seed in first.map_or(1..7, |first| first..first + 60) {
-        println!("CAIRN_MODEL_SEED={seed}");
+    for seed in seeds::range(1..7) {
+        println!("CAIRN_SEED={seed}");
         history(seed, None);
     }
 }

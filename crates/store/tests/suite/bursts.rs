@@ -1,6 +1,7 @@
 //! Bursts of small writes, whose blocks stay in the log across checkpoints.
 
 use crate::sim_store::{self, BLOCK, PG, Sim, blocks, object, write};
+use cairn_core::kit::seeds;
 use cairn_store::device::Wait;
 use cairn_store::device::sim::{Cut, Fault, FaultRule, Image, OpKind, SimDevice, SimOptions, SplitMix64};
 use cairn_store::engine::runner::Late;
@@ -185,8 +186,9 @@ fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
         );
         let (medium, looks) = (device.handle(), 1 << rng.below(12));
         let runner = Box::new(Late::new(rng.next_u64(), looks));
-        let mut engine = Engine::open_with_canary(device, &OpenOptions::default(), runner, canary)
-            .map_err(|error| error.to_string())?;
+        Canary::set(canary);
+        let mut engine =
+            Engine::open(device, &OpenOptions::default(), runner).map_err(|error| error.to_string())?;
         engine.never_wait();
         engine.set_dirty_bytes([BLOCK as usize, 128 << 10, 128 << 10, 32 << 20][rng.below(4) as usize]);
         let (mut open, mut events, mut stalled) = (VecDeque::new(), Vec::new(), 0);
@@ -242,10 +244,7 @@ fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
 
 #[test]
 fn a_power_cut_at_any_boundary_of_a_burst_loses_nothing() {
-    let setting =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let first: u64 = setting("CAIRN_CRASH_SEED", 1);
-    for seed in first..first + setting("CAIRN_CRASH_POINTS", 20_000) / 2_000 {
+    for seed in seeds::range(1..11) {
         assert_eq!(churn(seed, None), Ok(()), "seed {seed}");
     }
 }

@@ -247,6 +247,7 @@ fn files_on_disk_bypass_the_page_cache() {
     assert!(matches!(fixture.device.geometry().sector_bytes, 512 | 4096));
 }
 
+// Needs: root
 #[test]
 fn a_loop_device_is_trimmed_and_locked_without_keeping_udev_out() {
     use std::os::unix::fs::MetadataExt;

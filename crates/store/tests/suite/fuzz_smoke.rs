@@ -8,14 +8,11 @@ mod store_format;
 
 use cairn_store::device::sim::SplitMix64;
 
-/// Number of inputs for each target in one run. `CAIRN_FUZZ_ITERATIONS` sets another number.
+/// Number of inputs for each target in one run. `CAIRN_RUNS` sets another number.
 const ITERATIONS: u64 = 5_000;
 
 fn iterations() -> u64 {
-    match std::env::var("CAIRN_FUZZ_ITERATIONS") {
-        Ok(text) => text.parse().expect("CAIRN_FUZZ_ITERATIONS is a number"),
-        Err(_) => ITERATIONS,
-    }
+    cairn_core::kit::seeds::runs(ITERATIONS)
 }
 
 #[test]

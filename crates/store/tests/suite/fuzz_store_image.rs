@@ -4,23 +4,20 @@
 #[path = "../../../../fuzz/bodies/store_image.rs"]
 mod store_image;
 
+use cairn_core::kit::seeds;
 use cairn_store::device::sim::SplitMix64;
 
-/// Number of inputs in one run. `CAIRN_FUZZ_IMAGES` sets another number, and `CAIRN_FUZZ_FIRST` the first
+/// Number of inputs in one run. `CAIRN_RUNS` sets another number, and `CAIRN_SEED` the first
 /// input.
 const IMAGES: u64 = 400;
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
-}
 
 /// Half of the inputs only have damage that checksums detect. The others also have forged superblocks and
 /// records. Forged index entries are left to the long runs, because each needs a commit of the index.
 #[test]
 fn a_damaged_image_is_an_error_or_a_state_of_its_history() {
-    let first = setting("CAIRN_FUZZ_FIRST", 0);
+    let first = seeds::first(0);
     let mut failed = Vec::new();
-    for seed in first..first + setting("CAIRN_FUZZ_IMAGES", IMAGES) {
+    for seed in first..first + seeds::runs(IMAGES) {
         let mut rng = SplitMix64::new(seed);
         let most = if rng.one_in(4) { 12 } else { 2 };
         let steps = 1 + rng.below(most);

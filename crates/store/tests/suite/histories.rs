@@ -2,8 +2,9 @@
 //! flight, reads between them, a store so small that it fills up, and closing and power cuts in between.
 //! Every answer is compared.
 //!
-//! `CAIRN_MODEL_SEED` runs one seed, and `CAIRN_MODEL_STEPS` sets the number of steps of each.
+//! `CAIRN_SEED` runs one seed, and `CAIRN_STEPS` sets the number of steps of each.
 
+use cairn_core::kit::seeds;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -111,7 +112,7 @@ fn open(image: Image, rng: &mut SplitMix64, canary: Option<Canary>) -> (SimHandl
         handle.inject(FaultRule::every(OpKind::Read, fault));
     }
     let mut engine = Engine::open(device, &options, Box::new(Inline::default())).expect("open");
-    engine.set_canary(canary);
+    Canary::set(canary);
     engine.set_dirty_bytes(LOG_BYTES as usize >> rng.below(6));
     (handle, engine)
 }
@@ -725,7 +726,7 @@ fn run(seed: u64, steps: u64, canary: Option<Canary>) -> Seen {
         }
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.step()));
         if let Err(panic) = result {
-            eprintln!("CAIRN_MODEL_SEED={seed} failed at step {step}, after {:?}", world.seen);
+            eprintln!("CAIRN_SEED={seed} failed at step {step}, after {:?}", world.seen);
             std::panic::resume_unwind(panic);
         }
     }
@@ -735,18 +736,14 @@ fn run(seed: u64, steps: u64, canary: Option<Canary>) -> Seen {
     world.seen
 }
 
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|value| value.parse().unwrap_or_else(|_| panic!("{name} is a number")))
-}
-
 /// Number of steps for each seed, and number of seeds.
 const STEPS: u64 = 2_500;
 const SEEDS: u64 = 4;
 
 #[test]
 fn a_store_behaves_like_its_model() {
-    let steps = setting("CAIRN_MODEL_STEPS").unwrap_or(STEPS);
-    let seeds = setting("CAIRN_MODEL_SEED").map_or(1..=SEEDS, |seed| seed..=seed);
+    let steps = seeds::number("CAIRN_STEPS").unwrap_or(STEPS);
+    let seeds = seeds::range(1..SEEDS + 1);
     let results: Vec<_> = std::thread::scope(|scope| {
         let runs: Vec<_> = seeds.map(|seed| (seed, scope.spawn(move || run(seed, steps, None)))).collect();
         runs.into_iter().map(|(seed, run)| (seed, run.join())).collect()

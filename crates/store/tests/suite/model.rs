@@ -306,10 +306,13 @@ impl State {
                 Ok(_) => Err(Refusal::CollectionExists),
                 Err(_) => Ok(()),
             },
-            Op::RemoveCollection(pg) => match collection(pg)?.is_empty() {
-                true => Ok(()),
-                false => Err(Refusal::CollectionNotEmpty),
-            },
+            Op::RemoveCollection(pg) => {
+                if collection(pg)?.is_empty() {
+                    Ok(())
+                } else {
+                    Err(Refusal::CollectionNotEmpty)
+                }
+            }
             Op::Journal(pg, change) => {
                 collection(pg)?;
                 let journal = self.journals.get(&pg.seed).cloned().unwrap_or_default();

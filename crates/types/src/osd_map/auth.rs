@@ -83,7 +83,6 @@ impl Rights {
 }
 
 impl AuthEntity {
-    /// Returns an entity with one key.
     pub fn new(key: AuthKey, rights: Rights) -> Self {
         AuthEntity { keys: vec![key], rights }
     }

@@ -21,7 +21,6 @@ pub enum Fenced {
     Host(HostName),
 }
 
-/// An entry of the blocklist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BlocklistEntry {
     /// Expected expiry by the clock of the leader that made the entry, for display only. The monitors measure

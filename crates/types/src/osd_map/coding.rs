@@ -113,7 +113,6 @@ impl Holder {
         Holder { osd: Some(osd), is_complete: true, target: None }
     }
 
-    /// The OSD, if it is complete.
     pub fn complete(&self) -> Option<OsdId> {
         self.osd.filter(|_| self.is_complete)
     }
@@ -128,7 +127,6 @@ impl Holder {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ShardSet {
-    /// The code.
     pub code: Code,
     /// Epoch of the last change. Requests for shards wait until their receiver has it.
     pub changed: Epoch,
@@ -194,7 +192,6 @@ impl OsdMap {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CodingStat {
-    /// Bytes that are replicated.
     pub replicated_bytes: u64,
     /// Bytes that are in shards, before compression.
     pub coded_bytes: u64,

@@ -146,7 +146,6 @@ pub enum MapFault {
     /// The change does not follow the epoch of the map.
     #[error("the change leads to epoch {found}, but the next epoch after {have} is {}", .have.next())]
     NotNext {
-        /// Epoch of the map.
         have: Epoch,
         /// Epoch of the change.
         found: Epoch,

@@ -21,7 +21,6 @@ pub struct Pool {
     pub pgp_num: u32,
     /// Number of the CRUSH rule that places its groups.
     pub crush_rule: u32,
-    /// Flags of this pool.
     pub flags: PoolFlags,
     /// Application that uses the pool, such as `rbd`; empty if none is set.
     pub application: String,

@@ -105,7 +105,6 @@ impl<K: Ord, V> SharedMap<K, V> {
         self.find(key).map(|(at, place)| &self.chunks[at][place].1)
     }
 
-    /// Returns whether the map contains a key.
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,

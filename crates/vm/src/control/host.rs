@@ -16,7 +16,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// A request, and where its result goes.
 #[derive(Debug)]
 pub struct Asked {
-    /// The request.
     pub request: Request,
     /// Receives the result. The agent counts the requests without one.
     pub answer: oneshot::Sender<Result<(), String>>,

@@ -1,4 +1,6 @@
 //! Frames between two taps on a bridge, in a network of the test's own. The first tap is the guest's.
+//!
+//! Needs: root, nftables
 
 use super::{rules, sources};
 use crate::nftables::Table;

@@ -118,15 +118,12 @@ async fn bring_up(
     };
     console::start(run).await.map_err(StartError::Reach)?;
     firewall.cover(ports).await?;
-    match is_incoming {
-        true => {
-            expect(ports).await?;
-            migration::wait(&qmp).await?;
-        }
-        false => {
-            connect(ports).await?;
-            qmp.execute("cont", json!({})).await?;
-        }
+    if is_incoming {
+        expect(ports).await?;
+        migration::wait(&qmp).await?;
+    } else {
+        connect(ports).await?;
+        qmp.execute("cont", json!({})).await?;
     }
     // They are in the memory of the guest now.
     for copy in [KERNEL, INITRD] {

@@ -157,10 +157,7 @@ impl Driver {
         let admitted = self.gate.settled();
         let go_on = async move {
             admitted.await;
-            let gone_on = match is_paused {
-                true => Ok(()),
-                false => qmp.execute("cont", json!({})).await.map(drop),
-            };
+            let gone_on = if is_paused { Ok(()) } else { qmp.execute("cont", json!({})).await.map(drop) };
             let input = match gone_on {
                 Ok(()) => Input::Started(qmp),
                 Err(error) => Input::Opened(Err(error.into())),

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 use std::path::Path;
 
-/// The program.
 pub const PROGRAM: &str = "qemu-system-x86_64";
 /// Environment variable that selects the accelerator: `kvm` or `tcg`.
 pub const ACCELERATOR_ENV: &str = "CAIRN_VM_ACCEL";
@@ -251,9 +250,10 @@ fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
             "-blockdev",
             json!({"driver": "file", "node-name": SEED, "filename": SEED, "read-only": true}),
         );
-        let device = match hardware.cloud_init.is_on_usb {
-            true => format!("usb-storage,drive={SEED},serial={SEED},bus=usb.0,removable=on"),
-            false => format!("virtio-blk-pci,drive={SEED},serial={SEED},bus={bus},addr=0x1e"),
+        let device = if hardware.cloud_init.is_on_usb {
+            format!("usb-storage,drive={SEED},serial={SEED},bus=usb.0,removable=on")
+        } else {
+            format!("virtio-blk-pci,drive={SEED},serial={SEED},bus={bus},addr=0x1e")
         };
         line.add("-device", device);
     }
@@ -273,9 +273,10 @@ fn add_disks(line: &mut Line, pinned: &Hardware) {
     line.add("-object", "iothread,id=io");
     for (index, (slot, disk)) in pinned.disk_slots().enumerate() {
         let name = disk_name(slot.into());
-        match is_vhost(pinned, disk) {
-            true => line.add("-chardev", format!("socket,id={name},path={name}")),
-            false => devices::nodes(&name, disk.kind).iter().for_each(|node| line.add("-blockdev", node)),
+        if is_vhost(pinned, disk) {
+            line.add("-chardev", format!("socket,id={name},path={name}"))
+        } else {
+            devices::nodes(&name, disk.kind).iter().for_each(|node| line.add("-blockdev", node))
         }
         let mut device = devices::disk(pinned, slot, disk);
         device["bootindex"] = (index + 1).into();

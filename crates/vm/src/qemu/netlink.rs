@@ -1,5 +1,7 @@
 //! Netlink requests made during migration downtime. They take a tenth of a millisecond.
 //! `nft` does the same, and needs twenty.
+//!
+//! Needs: root, nftables
 
 use cairn_mon_api::hardware::Mac;
 use libc::c_int;

@@ -46,7 +46,6 @@ pub fn port(incarnation: Incarnation, index: usize) -> String {
 /// The port of a network card.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Port {
-    /// Its name.
     pub name: String,
     /// The bridge to which it belongs.
     pub bridge: String,

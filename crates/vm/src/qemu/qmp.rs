@@ -26,7 +26,6 @@ const EVENTS_MAX: usize = 1024;
 /// An event, such as `SHUTDOWN`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Event {
-    /// Name of the event.
     pub name: String,
     /// Its members.
     pub data: Value,
@@ -38,7 +37,6 @@ pub enum QmpError {
     /// QEMU rejected the command.
     #[error("QEMU rejected {command}: {why}")]
     Rejected {
-        /// Name of the command.
         command: String,
         /// The reason by QEMU.
         why: String,

@@ -281,9 +281,10 @@ impl ObjectMap {
     pub fn encode(&self, with_footer: bool) -> Bytes {
         let mut out = Writer::with_capacity(map_len(self.objects) as usize);
         out.bytes(&header(self.objects)).put(&self.bits);
-        match with_footer {
-            true => self.put_footer(&mut out),
-            false => _ = out.u32(0),
+        if with_footer {
+            self.put_footer(&mut out);
+        } else {
+            out.u32(0);
         }
         out.finish()
     }

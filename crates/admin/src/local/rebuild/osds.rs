@@ -19,7 +19,6 @@ use tokio::time::timeout;
 /// Longest wait for one message from an OSD, which may be starting.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The maps of one OSD.
 #[derive(Clone, Debug)]
 pub struct OsdMaps {
     pub first: OsdMap,

@@ -100,9 +100,12 @@ fn source(admin: &Admin, text: Option<&str>) -> anyhow::Result<Option<Source>> {
     if admin.is_local() && !matches!(&origin, Origin::Path(path) if !path.exists()) {
         return Ok(Some(Source::File(origin)));
     }
-    let image: ImageAt = text.parse().map_err(|_| match admin.is_local() {
-        true => invalid(format!("there is no file {origin}, and an image is named as POOL/NAME")),
-        false => invalid(format!("invalid image '{origin}': must be such as vms/disk1; upload a file first")),
+    let image: ImageAt = text.parse().map_err(|_| {
+        if admin.is_local() {
+            invalid(format!("there is no file {origin}, and an image is named as POOL/NAME"))
+        } else {
+            invalid(format!("invalid image '{origin}': must be such as vms/disk1; upload a file first"))
+        }
     })?;
     // A VM shows its user what is on an image, as a download does.
     admin.require(POOLS, Some(&image.image.pool))?;
@@ -182,9 +185,10 @@ impl Create {
                 Some(Source::Image(iso)) => existing(admin, &self.name, &iso.image, DiskKind::Cdrom).await?,
             });
         }
-        let kernel = match hardware.is_container {
-            true => Some(find_kernel(admin, &self.pool, self.guest.kernel()).await?),
-            false => None,
+        let kernel = if hardware.is_container {
+            Some(find_kernel(admin, &self.pool, self.guest.kernel()).await?)
+        } else {
+            None
         };
         let image = match from {
             Some(source) if hardware.is_container => {
@@ -266,12 +270,13 @@ impl Action for Create {
         })?;
         released.with_context(|| format!("VM {name} is created, but its images cannot be closed"))?;
         let disk = text::bytes(image::info(&images.pool, &images.name("")).await?.size);
-        let Done { text, output } = match self.no_start {
-            true => done(
+        let Done { text, output } = if self.no_start {
+            done(
                 format!("VM {name} is created. `cairn vm start {name}` starts it."),
                 placed(name, &admin.mon().vm(name).await?.vm),
-            )?,
-            false => start(admin, name).await?,
+            )?
+        } else {
+            start(admin, name).await?
         };
         done(format!("{text} Its disk has {disk}."), output)
     }

@@ -81,9 +81,10 @@ impl Move {
                 return Err(error);
             }
         }
-        Ok(match texts.is_empty() {
-            true => format!("All images of VM {} are in pool {pool}.", vm.name),
-            false => texts.join(" "),
+        Ok(if texts.is_empty() {
+            format!("All images of VM {} are in pool {pool}.", vm.name)
+        } else {
+            texts.join(" ")
         })
     }
 

@@ -188,11 +188,12 @@ pub(super) fn parse_keys(text: &str) -> anyhow::Result<Vec<String>> {
         (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let key = |(number, line): (usize, &str)| {
         // Options may come before the type.
-        match line.split_whitespace().collect::<Vec<_>>().windows(2).any(|pair| is_key(pair[0], pair[1])) {
-            true => Ok(line.replace(char::is_control, " ")),
-            false => Err(invalid(format!(
+        if line.split_whitespace().collect::<Vec<_>>().windows(2).any(|pair| is_key(pair[0], pair[1])) {
+            Ok(line.replace(char::is_control, " "))
+        } else {
+            Err(invalid(format!(
                 "invalid SSH key in line {number}: must be one whole line such as 'ssh-ed25519 AAAA… name'"
-            ))),
+            )))
         }
     };
     lines.map(key).collect()

@@ -16,7 +16,7 @@ mod pool;
 mod store;
 mod world;
 
-use super::canary::{self, Canary};
+use super::canary::Canary;
 use super::clone::Cloning;
 use super::copies::NewImages;
 use super::failover::Promotion;
@@ -31,6 +31,7 @@ use anyhow::{Context as _, ensure};
 use cairn_backup::{Folder, Target};
 use cairn_client::image::{self, Image, LockPolicy, OpenMode, Piece};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::hardware::{Disk, DiskKind, Hold};
 use cairn_mon_api::schedules::snapshot_name;
@@ -348,9 +349,7 @@ fn on_large_stack(test: impl FnOnce() + Send + 'static) {
 #[test]
 fn killed_procedures_leave_whole_vms() {
     on_large_stack(|| {
-        let setting = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
-        let (first, count, steps) =
-            (setting("CAIRN_VM_FIRST", 0), setting("CAIRN_VM_SEEDS", 12), all_steps());
+        let (first, count, steps) = (seeds::first(0), seeds::runs(12), all_steps());
         println!("{count} seeds for {} steps", steps.len());
         let failure =
             |seed| block_on(run_seed(seed, &steps)).err().map(|error| format!("seed {seed}: {error:#}"));
@@ -397,7 +396,7 @@ fn every_canary_of_the_procedures_is_found() {
         ] {
             let steps: Vec<_> = all.iter().copied().filter(|(of, _)| *of == procedure).collect();
             let passes = |seed, bug| {
-                canary::ON.set(bug);
+                Canary::set(bug);
                 block_on(run_seed(seed, &steps)).is_ok()
             };
             let seed = (0..300).find(|seed| !passes(*seed, Some(bug)) && passes(*seed, None));

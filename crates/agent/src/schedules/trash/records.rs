@@ -80,7 +80,6 @@ pub async fn replace<T: Record>(io: &Pool, kind: &str, old: &T, new: Option<&T>)
     }
 }
 
-/// The task of an image.
 pub async fn task_of(io: &Pool, image: &str) -> Result<Option<Task>, OpError> {
     Ok(read::<Task>(io, &format!("{TASKS}{image}")).await?.into_iter().find(|task| task.image == image))
 }

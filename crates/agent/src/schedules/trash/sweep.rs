@@ -50,11 +50,10 @@ impl Sweep {
                 Verdict::Wait(time) => {
                     self.again_within(time);
                     self.marked.extend(is_marked.then_some((key, since)));
-                    let why = match is_marked {
-                        true => {
-                            "its deletion was begun elsewhere, and goes on here after two minutes".to_owned()
-                        }
-                        false => format!("it is kept until {}", entry.image.kept_until),
+                    let why = if is_marked {
+                        "its deletion was begun elsewhere, and goes on here after two minutes".to_owned()
+                    } else {
+                        format!("it is kept until {}", entry.image.kept_until)
                     };
                     if let Some(task) = task {
                         explain(io, task, why).await?;

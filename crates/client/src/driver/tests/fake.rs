@@ -142,12 +142,9 @@ impl Osds {
                     read.extend(Segment::new(*offset, Bytes::copy_from_slice(data)).ok());
                     OpOutput::Data { len: data.len() as u64 }
                 }),
-                OpKind::AssertVersion { version } => {
-                    there.and_then(|object| match object.version == *version {
-                        true => Ok(OpOutput::None),
-                        false => Err(ErrorCode::OVERFLOW),
-                    })
-                }
+                OpKind::AssertVersion { version } => there.and_then(|object| {
+                    if object.version == *version { Ok(OpOutput::None) } else { Err(ErrorCode::OVERFLOW) }
+                }),
                 OpKind::Stat => {
                     there.map(|object| OpOutput::Stat { size: object.data.len() as u64, mtime: object.mtime })
                 }

@@ -117,9 +117,10 @@ async fn write_ranges<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
 ) -> Result<u64, StreamError> {
     let (Comparison { from, to, .. }, mut bytes) = (comparison, 0);
     let read = |part: Change| async move {
-        let pieces = match part.has_data {
-            true => to.read_to_copy(part.offset, part.len).await?,
-            false => vec![Piece::Zero(part.len)],
+        let pieces = if part.has_data {
+            to.read_to_copy(part.offset, part.len).await?
+        } else {
+            vec![Piece::Zero(part.len)]
         };
         Ok::<_, ImageError>((part.offset, pieces))
     };

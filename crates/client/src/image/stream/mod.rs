@@ -115,7 +115,6 @@ impl DiffHeader {
 
 /// Error of an import or export of a stream.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the sentences say it; fields are what they name")]
 pub enum StreamError {
     #[error("cannot read the stream: {0}")]
     Read(io::Error),

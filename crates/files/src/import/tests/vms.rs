@@ -1,4 +1,6 @@
 //! Definitions with disks from real programs.
+//!
+//! Needs: archives
 
 use super::{Files, disk, serve};
 use crate::vm::kit;

@@ -11,7 +11,6 @@ pub enum FileError {
     /// It is another file, or of another version.
     #[error("it is not a file of figures of this version")]
     Unknown,
-    /// It is damaged.
     #[error("it is damaged")]
     Damaged,
 }

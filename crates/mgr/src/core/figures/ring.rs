@@ -90,7 +90,6 @@ impl Ring {
         self.points.push_back(point);
     }
 
-    /// The point of an interval.
     fn at(&self, interval: u64) -> Point {
         let back = self.last.checked_sub(interval).and_then(|back| usize::try_from(back).ok());
         let place = back.and_then(|back| self.points.len().checked_sub(back + 1));

@@ -80,12 +80,11 @@ impl World {
             for message in messages(now.wall, &self.map()) {
                 let (mgr, name, id) = (mgr.clone(), message.target.clone(), message.id);
                 self.attempts += 1;
-                let outcome = match self.unreachable.contains(&name.as_str()) {
-                    true => NoticeCommand::Failed { mgr, name, why: "connection refused".to_owned() },
-                    false => {
-                        self.got.push((self.now_ms, message));
-                        NoticeCommand::Sent { mgr, name, id }
-                    }
+                let outcome = if self.unreachable.contains(&name.as_str()) {
+                    NoticeCommand::Failed { mgr, name, why: "connection refused".to_owned() }
+                } else {
+                    self.got.push((self.now_ms, message));
+                    NoticeCommand::Sent { mgr, name, id }
                 };
                 self.ask(Request::Notice(outcome));
             }

@@ -39,14 +39,12 @@ pub enum Event {
     Schedules(SharedMap<ImagePath, Schedule>),
     /// A run has ended.
     Ended {
-        /// The image.
         image: ImagePath,
         /// What it has done. `None` if it failed.
         done: Option<Done>,
     },
     /// A transfer has ended.
     Sent {
-        /// The image.
         image: ImagePath,
         /// Its result.
         sent: Sent,
@@ -85,7 +83,6 @@ pub enum Effect {
 /// What is to be done for an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Run {
-    /// The image.
     pub image: ImagePath,
     /// Time of its new snapshot, in whole seconds as in its name.
     pub at: Timestamp,
@@ -102,7 +99,6 @@ pub struct Run {
 /// A snapshot to be sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transfer {
-    /// The image.
     pub image: ImagePath,
     /// Time of the snapshot.
     pub snap: Timestamp,
@@ -163,12 +159,11 @@ impl Job {
 
     /// Time of the next attempt; `None` if it only waits for others to end.
     fn next_at(&self, now: Now) -> Option<Steady> {
-        match self.is_due(now.wall) {
-            true => Some(self.retry_at).filter(|at| *at > now.steady),
-            false => {
-                let left_ms = self.every_ms - (now.wall.0 + SINCE_MONDAY_MS) % self.every_ms;
-                Some(now.steady.plus_ms(left_ms))
-            }
+        if self.is_due(now.wall) {
+            Some(self.retry_at).filter(|at| *at > now.steady)
+        } else {
+            let left_ms = self.every_ms - (now.wall.0 + SINCE_MONDAY_MS) % self.every_ms;
+            Some(now.steady.plus_ms(left_ms))
         }
     }
 }

@@ -180,9 +180,12 @@ impl Core for VmScheduler {
         }
         self.begin(now, effects);
         let waiting = self.entries.iter().filter(|(job, _)| !self.running.contains_key(job));
-        let times = waiting.filter_map(|(_, entry)| match entry.is_due(now.wall) {
-            true => Some(entry.retry_at).filter(|at| *at > now.steady),
-            false => Some(now.steady.plus_ms(entry.interval(now.wall).1)),
+        let times = waiting.filter_map(|(_, entry)| {
+            if entry.is_due(now.wall) {
+                Some(entry.retry_at).filter(|at| *at > now.steady)
+            } else {
+                Some(now.steady.plus_ms(entry.interval(now.wall).1))
+            }
         });
         self.wake_at = times.min().map(|at| at.min(now.steady + CLOCK_INTERVAL));
     }

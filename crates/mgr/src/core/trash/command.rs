@@ -10,13 +10,11 @@ pub type Refusal = (ErrorCode, String);
 /// A pool with all its namespaces, or one of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Level {
-    /// Name of the pool.
     pub pool: String,
     /// Empty for the default namespace alone.
     pub namespace: Option<String>,
 }
 
-/// A command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
     /// Adds a task for the image with this id.
@@ -25,7 +23,6 @@ pub enum Command {
     ListTasks(Option<String>),
     /// Removes a task.
     CancelTask(String),
-    /// Adds a schedule.
     AddSchedule(Level, Schedule),
     /// Removes a schedule, or all of a level.
     RemoveSchedule(Level, Option<Schedule>),

@@ -26,7 +26,6 @@ const PURGED_SOURCES: [u8; 2] = [0, 4];
 pub struct Task {
     /// A UUID.
     pub id: String,
-    /// Id of the image.
     pub image: String,
     /// When the image went to the trash. The task does not cover a later stay there.
     pub removed: Timestamp,

@@ -1,4 +1,6 @@
 //! Tests with Prometheus' own tool, which `./test` unpacks from Debian's package.
+//!
+//! Needs: promtool
 
 use super::{expressions, page};
 use crate::metrics::alerts::{alerts, file};
@@ -39,9 +41,10 @@ fn prometheus_accepts_the_metrics() {
         let words: Vec<&str> = line.splitn(4, ' ').collect();
         let is_counter =
             matches!(words[..], ["#", _, name, _] if page.contains(&format!("# TYPE {name} counter\n")));
-        match is_counter {
-            true => text += &format!("# {} {}_total {}\n", words[1], words[2], words[3]),
-            false => text += &format!("{line}\n"),
+        if is_counter {
+            text += &format!("# {} {}_total {}\n", words[1], words[2], words[3]);
+        } else {
+            text += &format!("{line}\n");
         }
     }
     let output = promtool(&["check", "metrics"], Path::new("."), &text);

@@ -193,9 +193,10 @@ pub struct ObjectName {
 impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'{}'", self.name.escape_debug())?;
-        match self.namespace.is_empty() {
-            true => Ok(()),
-            false => write!(f, " in namespace '{}'", self.namespace.escape_debug()),
+        if self.namespace.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " in namespace '{}'", self.namespace.escape_debug())
         }
     }
 }

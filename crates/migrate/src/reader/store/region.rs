@@ -100,9 +100,10 @@ fn parts(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops:
 
 impl Overlay {
     fn check(&self, offset: u64, len: usize) -> io::Result<()> {
-        match offset.checked_add(len as u64).is_some_and(|end| end <= self.len) {
-            true => Ok(()),
-            false => Err(damaged("its index refers to a page behind its end")),
+        if offset.checked_add(len as u64).is_some_and(|end| end <= self.len) {
+            Ok(())
+        } else {
+            Err(damaged("its index refers to a page behind its end"))
         }
     }
 }

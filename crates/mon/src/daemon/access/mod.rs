@@ -94,7 +94,6 @@ pub(super) enum Denied {
 enum Required<'a> {
     /// Nothing beyond being accepted.
     Nothing,
-    /// It is this OSD.
     Osd(OsdId),
     /// It is a daemon of this kind.
     Kind(EntityKind),
@@ -116,9 +115,7 @@ enum Required<'a> {
     WriterNamed(&'a str),
     /// It may fence this session for as long as the owner of a lock.
     Fence(SessionId),
-    /// It is this mgr.
     Mgr(&'a str),
-    /// It is this machine.
     Machine(&'a HostName),
     /// It is this machine, and the session is its own.
     SessionOf(&'a HostName, SessionId),
@@ -229,9 +226,12 @@ fn required_to_read(query: &Query) -> Required<'_> {
 
 /// Returns the rights of a peer, or the reason for rejecting it.
 pub(super) fn admit<'a>(map: &'a OsdMap, who: &EntityName, key: &KeyHash) -> Result<&'a Rights, Denied> {
-    map.rights(who, key).ok_or_else(|| match map.is_revoked(who, key) {
-        true => Denied::Revoked { who: who.clone() },
-        false => Denied::Unknown { who: who.clone() },
+    map.rights(who, key).ok_or_else(|| {
+        if map.is_revoked(who, key) {
+            Denied::Revoked { who: who.clone() }
+        } else {
+            Denied::Unknown { who: who.clone() }
+        }
     })
 }
 
@@ -295,10 +295,13 @@ pub(super) fn call(map: &OsdMap, who: &EntityName, rights: &Rights, call: &Call)
             no_right(format!("fence session {session}, which writes none of its namespaces"))
         }
         Required::Writer | Required::WriterNamed(_) | Required::FenceSilent(_) => Ok(()),
-        Required::Fence(session) => match may_fence(map, rights, session) {
-            true => Ok(()),
-            false => Err(Denied::NoFence { who: who.clone(), session }),
-        },
+        Required::Fence(session) => {
+            if may_fence(map, rights, session) {
+                Ok(())
+            } else {
+                Err(Denied::NoFence { who: who.clone(), session })
+            }
+        }
         Required::Reading | Required::Operator | Required::OperatorNamed(_) => no_right(what.to_owned()),
     }
 }

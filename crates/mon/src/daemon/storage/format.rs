@@ -136,8 +136,9 @@ pub(super) fn read_head<T: DeserializeOwned>(
 /// Decodes a frame's body. Extra bytes are an error.
 pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, bincode::error::DecodeError> {
     let (value, used) = bincode::serde::decode_from_slice(body, CONFIG)?;
-    match used == body.len() {
-        true => Ok(value),
-        false => Err(bincode::error::DecodeError::Other("bytes follow the value")),
+    if used == body.len() {
+        Ok(value)
+    } else {
+        Err(bincode::error::DecodeError::Other("bytes follow the value"))
     }
 }

@@ -234,16 +234,18 @@ struct Failing {
 
 impl LogFile for Failing {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self.writes.load(Ordering::Relaxed) {
-            true => Err(io::Error::other("no space")),
-            false => self.file.append(bytes),
+        if self.writes.load(Ordering::Relaxed) {
+            Err(io::Error::other("no space"))
+        } else {
+            self.file.append(bytes)
         }
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        match self.flushes.load(Ordering::Relaxed) {
-            true => Err(io::Error::other("a bad block")),
-            false => self.file.sync(),
+        if self.flushes.load(Ordering::Relaxed) {
+            Err(io::Error::other("a bad block"))
+        } else {
+            self.file.sync()
         }
     }
 }

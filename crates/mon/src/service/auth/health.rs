@@ -77,17 +77,18 @@ fn check_signers(view: View<'_>, health: &mut Health) {
         return;
     }
     let names: Vec<&str> = signers.iter().map(|(name, _)| name.as_str()).collect();
-    let (summary, step) = match names.is_empty() {
-        true => (
+    let (summary, step) = if names.is_empty() {
+        (
             "no machine has the CA key: none can join, no OSD can be created, and certificates will expire"
                 .to_owned(),
             "on a machine with a monitor, restore a saved ca.key with `cairn auth recover --key FILE`",
-        ),
-        false => (
+        )
+    } else {
+        (
             format!("the CA key is only on {}", names.join(", ")),
             "the others fetch it once the node agents of this release run on both sides; if it is lost, restore a saved \
-             ca.key with `cairn auth recover --key FILE`",
-        ),
+         ca.key with `cairn auth recover --key FILE`",
+        )
     };
     add(health, HealthCode::AuthSigners, Severity::Warning, summary, detail, step);
 }

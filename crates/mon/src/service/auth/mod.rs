@@ -219,7 +219,6 @@ fn revoke(draft: &mut Draft<'_>, name: &EntityName) -> Result<(), Refusal> {
     stop_osd(draft, name)
 }
 
-/// Revokes the daemons of a machine.
 fn revoke_daemons(draft: &mut Draft<'_>, machine: &str) -> Result<(), Refusal> {
     let is_there = |entity: &AuthEntity| match &entity.rights {
         Rights::Daemon { machine: Some(known) } => known.as_str() == machine && !entity.is_revoked(),

@@ -104,9 +104,10 @@ fn add_mon(map: &mut MonMap, name: &str, addrs: &[EntityAddr]) -> Result<Reply, 
     }
     let joins = map.change.as_ref().filter(|change| change.step == MonStep::Joins && change.name == name);
     if let Some(known) = joins.map(|change| &change.mon).or(map.mons.get(name)) {
-        return match known.addrs == addrs {
-            true => Ok(Reply::Mon { mon: known.id }),
-            false => Err(Refusal::MonExists { name: name.to_owned() }),
+        return if known.addrs == addrs {
+            Ok(Reply::Mon { mon: known.id })
+        } else {
+            Err(Refusal::MonExists { name: name.to_owned() })
         };
     }
     one_at_a_time(map)?;

@@ -3,7 +3,7 @@
 use super::limits::{MAX_CRUSH_CHANGES, MAX_PGS_EXAMINED, NAME_LEN_MAX};
 use super::upmap::{self, WORK_PER_PG};
 use super::{Draft, Refusal, clip, crush, racks, rules};
-use crate::monitor::PlacementCanary;
+use crate::Canary;
 use cairn_crush::layout::Layout;
 use cairn_crush::{CrushMap, Scratch};
 use cairn_mon_api::{CrushChange, CrushEdit, Reply};
@@ -20,10 +20,10 @@ pub fn preview(before: &OsdMap, edit: &CrushEdit) -> Result<OsdMap, Refusal> {
 }
 
 pub(super) fn run(draft: &mut Draft<'_>, edit: &CrushEdit) -> Result<Reply, Refusal> {
-    if !draft.next.has_bug(PlacementCanary::AcceptsStaleCrush) {
+    if !Canary::AcceptsStaleCrush.is_on() {
         check_version(draft.map(), edit)?;
     }
-    let pin = edit.pin && !draft.next.has_bug(PlacementCanary::UpmapSurvivesMove);
+    let pin = edit.pin && !Canary::UpmapSurvivesMove.is_on();
     apply(&mut draft.next.osd_map, &edit.changes, pin, draft.work)?;
     Ok(Reply::Done)
 }
@@ -142,9 +142,10 @@ fn check_placeable(map: &OsdMap, old: &Layout, new: &Layout, work: &mut usize) -
 
 /// The refusal for a pool with `size` copies whose rule reaches `domains` failure domains.
 pub fn unplaceable(pool: &str, size: usize, domains: usize) -> Refusal {
-    let cause = match domains < size {
-        true => format!("its rule would reach only {domains} of the {size} failure domains that it needs"),
-        false => "a machine would be outside its failure domains, or their weights too unequal".to_owned(),
+    let cause = if domains < size {
+        format!("its rule would reach only {domains} of the {size} failure domains that it needs")
+    } else {
+        "a machine would be outside its failure domains, or their weights too unequal".to_owned()
     };
     let why = format!(
         "pool '{pool}' could not place all copies: {cause}; `cairn osd tree` shows classes, racks and weights"

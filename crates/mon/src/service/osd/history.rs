@@ -51,7 +51,6 @@ impl TryFrom<HistoryPart> for OsdMapHistory {
 }
 
 impl HistoryPart {
-    /// The first epoch of this part.
     pub fn first(&self) -> Epoch {
         self.first.epoch
     }

@@ -60,7 +60,7 @@ use super::health::View;
 use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, ClusterState, Genesis, Refusal, clip, limits, timing};
-use crate::monitor::PlacementCanary;
+use crate::Canary;
 use cairn_mon_api::ceph::Key;
 use cairn_mon_api::{LeaderCommand, NamespaceGrants, PoolGrant, Query, Reading, Reply};
 use cairn_types::{
@@ -143,7 +143,6 @@ pub struct Working {
     pub(super) namespace_grants: NamespaceGrants,
     announced: Announced,
     snap_records: SnapRecords,
-    pub(super) canary: Option<PlacementCanary>,
 }
 
 /// A name that a pool had. Nothing uses it, but releases up to 0.3.0 have stored it.
@@ -165,10 +164,6 @@ impl Working {
     /// The cluster's level after the requests so far.
     pub(super) fn level(&self) -> Level {
         self.osd_map.levels.cluster
-    }
-
-    fn has_bug(&self, bug: PlacementCanary) -> bool {
-        cfg!(feature = "canary") && self.canary == Some(bug)
     }
 }
 
@@ -244,7 +239,6 @@ impl Service for OsdState {
             announced: self.announced.clone(),
             snap_records: self.snap_records.clone(),
             trim_to: None,
-            canary: None,
             counts: self.maps.counts(),
         }
     }
@@ -288,7 +282,7 @@ impl Service for OsdState {
     fn check(before: &Working, next: &mut Working) -> Result<usize, Refusal> {
         let is_moved = before.osd_map.crush.version != next.osd_map.crush.version;
         let mut examined = 0;
-        if !(is_moved && next.has_bug(PlacementCanary::UpmapSurvivesMove)) {
+        if !(is_moved && Canary::UpmapSurvivesMove.is_on()) {
             examined += upmap::repair(&before.osd_map, &mut next.osd_map)?;
         }
         upmap::check_count(&before.osd_map, &next.osd_map)?;

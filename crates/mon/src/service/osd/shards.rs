@@ -2,7 +2,7 @@
 
 use super::crush::Topology;
 use super::{Draft, OsdRecord, upmap};
-use crate::monitor::PlacementCanary;
+use crate::Canary;
 use crate::service::watch::{Due, ms};
 use crate::service::{ClusterState, Refusal};
 use cairn_balance::shards::{self, Room, Sites, codes_in_use};
@@ -167,9 +167,10 @@ pub(super) fn set_code(
 
 fn put_sets(map: &mut OsdMap, pg: PgId, sets: Vec<ShardSet>) {
     if sets != map.shard_sets(pg) {
-        match sets.is_empty() {
-            true => map.shards.remove(&pg),
-            false => map.shards.insert(pg, sets),
+        if sets.is_empty() {
+            map.shards.remove(&pg)
+        } else {
+            map.shards.insert(pg, sets)
         };
     }
 }
@@ -230,14 +231,10 @@ fn step(map: &mut OsdMap, records: &SharedMap<OsdId, OsdRecord>, room: Room<'_>)
 pub(super) fn place(draft: &mut Draft<'_>, room: Room<'_>) -> Result<Reply, Refusal> {
     *draft.work += draft.next.osd_map.shards.len();
     let level = draft.map().levels.cluster;
-    if draft.next.has_bug(PlacementCanary::ShardsIgnoreRooms) {
+    if Canary::ShardsIgnoreRooms.is_on() {
         draft.next.osd_map.levels.cluster = Level::RELEASED;
     }
-    let room = if draft.next.has_bug(PlacementCanary::ShardsReserveNothing) {
-        Room::of_fills(BTreeMap::new())
-    } else {
-        room
-    };
+    let room = if Canary::ShardsReserveNothing.is_on() { Room::of_fills(BTreeMap::new()) } else { room };
     let result = step(&mut draft.next.osd_map, &draft.next.osd_records, room);
     draft.next.osd_map.levels.cluster = level;
     result.map(|_| Reply::Done)

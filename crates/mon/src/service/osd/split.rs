@@ -2,7 +2,7 @@
 //! new ones by themselves.
 
 use super::{Draft, Refusal, upmap};
-use crate::monitor::PlacementCanary;
+use crate::Canary;
 use cairn_crush::placement::stable_mod;
 use cairn_mon_api::limits::{MAX_INHERITED, MAX_UPMAPS};
 use cairn_types::{OsdFlag, PgId, Pool, PoolId, SharedMap};
@@ -15,8 +15,8 @@ pub(super) fn raise_pg_num(
     pool: &mut Pool,
     pg_num: u32,
 ) -> Result<(), Refusal> {
-    let (have, forgets) = (pool.pg_num, draft.next.has_bug(PlacementCanary::UpmapNotInherited));
-    let forgets_holders = draft.next.has_bug(PlacementCanary::HoldersNotInherited);
+    let (have, forgets) = (pool.pg_num, Canary::UpmapNotInherited.is_on());
+    let forgets_holders = Canary::HoldersNotInherited.is_on();
     let map = &mut draft.next.osd_map;
     if map.flags.has(OsdFlag::Full) {
         let why =
@@ -43,10 +43,11 @@ pub(super) fn raise_pg_num(
             return Err(Refusal::OfService { code: ErrorCode::RANGE, why });
         }
     }
-    match draft.base.osd_map().pools.contains_key(&id) {
-        true => pool.split_to(pg_num),
+    if draft.base.osd_map().pools.contains_key(&id) {
+        pool.split_to(pg_num);
+    } else {
         // No OSD will ever see the ancestors.
-        false => pool.pg_num = pg_num,
+        pool.pg_num = pg_num;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::limits::{MAX_PGS_EXAMINED, MAX_PINS, MAX_REPAIRS};
 use super::{Draft, Refusal};
-use crate::monitor::PlacementCanary;
+use crate::Canary;
 use cairn_crush::Scratch;
 use cairn_crush::layout::{Layout, write_upmap};
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
@@ -56,7 +56,7 @@ pub(super) fn apply_plan(draft: &mut Draft<'_>, plan: &UpmapPlan) -> Result<Repl
         return Err(Refusal::TooMany { what: "groups in one request", limit: MAX_PGS_PER_REQUEST });
     }
     *draft.work += layout_work(draft.map()) + plan.sets.len() * WORK_PER_PG;
-    let is_trusted = draft.next.has_bug(PlacementCanary::AcceptsStalePlan);
+    let is_trusted = Canary::AcceptsStalePlan.is_on();
     let basis = draft.base.osd_maps().map_at(plan.epoch);
     let Some(basis) = basis.filter(|basis| is_trusted || !is_stale(plan, basis, draft.map())) else {
         let why =

@@ -76,9 +76,12 @@ impl Paths {
 
     fn find_on(&self, network: Network, state: &ClusterState, now: u64, found: &mut Findings) {
         let up = self.up(state);
-        let is_shown = |hosts: &[String; 2], path: &Path| match path.is_faulty(now) {
-            true => path.has_isolated || path.reported_at - path.since >= CONFIRM_MS,
-            false => now < path.probation_end() && !hosts.iter().all(|host| up.contains_key(host)),
+        let is_shown = |hosts: &[String; 2], path: &Path| {
+            if path.is_faulty(now) {
+                path.has_isolated || path.reported_at - path.since >= CONFIRM_MS
+            } else {
+                now < path.probation_end() && !hosts.iter().all(|host| up.contains_key(host))
+            }
         };
         let shown = self.paths.iter().filter(|((on, hosts), path)| *on == network && is_shown(hosts, path));
         let shown: Vec<_> =

@@ -1,4 +1,4 @@
-//! Faults of the network paths between machines, by the reports of OSDs. `docs/guide/network-faults.md` has the rules.
+//! Faults of the network paths between machines, by the reports of OSDs. `docs/internals/network.md` has the rules.
 //!
 //! Every monitor gets the reports and keeps them in memory, so that a new leader lets no machine in whose path is still
 //! faulty. Only the leader acts on them.

@@ -281,9 +281,10 @@ fn check_password(password: &Secret) -> Result<(), Refusal> {
 }
 
 fn check_grants(grants: &[Grant]) -> Result<(), Refusal> {
-    match grants.len() > GRANTS_MAX {
-        true => Err(Refusal::TooMany { what: "roles", limit: GRANTS_MAX }),
-        false => Ok(()),
+    if grants.len() > GRANTS_MAX {
+        Err(Refusal::TooMany { what: "roles", limit: GRANTS_MAX })
+    } else {
+        Ok(())
     }
 }
 

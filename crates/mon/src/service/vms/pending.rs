@@ -44,9 +44,10 @@ pub(super) fn set(
 }
 
 fn keep(map: &mut VmMap, name: &VmName, running: Running) {
-    match map.hardware.get(name).is_none_or(|next| running.hardware.changes_to(next).is_empty()) {
-        true => map.running.remove(name),
-        false => map.running.insert(name.clone(), running),
+    if map.hardware.get(name).is_none_or(|next| running.hardware.changes_to(next).is_empty()) {
+        map.running.remove(name)
+    } else {
+        map.running.insert(name.clone(), running)
     };
 }
 

@@ -4,6 +4,7 @@
 use crate::authority::cluster_key;
 use crate::core::cluster_keys::{Step, next};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_mon::service::{ClusterState, Draft, Genesis};
 use cairn_mon_api::keys::{BeginBasic, Follow, KeyCommand, KeyMap, KeyState, OsdKey};
 use cairn_mon_api::{AuthCommand, NodeCommand, OsdCommand, Request};
@@ -266,18 +267,16 @@ fn run(seed: u64, canary: Option<Canary>) -> Result<(), String> {
             return Err(format!("{} opens by itself, or with what has left the cluster", disk.osd));
         }
     }
-    match world.machines.iter().all(|machine| machine.keys.len() == 1 && machine.keys == world.secrets()) {
-        true => Ok(()),
-        false => Err("it does not settle".to_owned()),
+    if world.machines.iter().all(|machine| machine.keys.len() == 1 && machine.keys == world.secrets()) {
+        Ok(())
+    } else {
+        Err("it does not settle".to_owned())
     }
 }
 
 #[test]
 fn a_power_cut_at_any_step_of_basic_protection_locks_nobody_out() {
-    let setting =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let first: u64 = setting("CAIRN_KEYS_FIRST", 1);
-    for seed in first..first + setting("CAIRN_KEYS_SEEDS", 5) {
+    for seed in seeds::range(1..6) {
         assert_eq!(run(seed, None), Ok(()), "seed {seed}");
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::core::holder::{Holder, Step};
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_mon::service::{ClusterState, Draft, Genesis};
 use cairn_mon_api::keys::{Follow, KeyCommand, KeyMap, KeyState, OsdKey, Protection};
 use cairn_mon_api::{NodeCommand, OsdCommand, Request};
@@ -251,10 +252,7 @@ fn run(seed: u64, canary: Option<Canary>) -> Result<(), String> {
 
 #[test]
 fn a_power_cut_at_any_step_of_a_change_of_keys_locks_nobody_out() {
-    let setting =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let first: u64 = setting("CAIRN_KEYS_FIRST", 1);
-    for seed in first..first + setting("CAIRN_KEYS_SEEDS", 5) {
+    for seed in seeds::range(1..6) {
         assert_eq!(run(seed, None), Ok(()), "seed {seed}");
     }
 }

@@ -66,7 +66,6 @@ pub enum Event {
     Tick,
     /// A new monitor map.
     MonMap(MonMap),
-    /// A new mgr map.
     MgrMap(MgrMap),
     /// A new OSD map. Needed while [`Member::needs_osd_maps`].
     OsdMap(OsdMap),
@@ -82,7 +81,6 @@ pub enum Event {
     EndReported(TaskId),
     /// The report was sent.
     Reported,
-    /// A duty has ended.
     DutyEnded {
         /// The duty that was begun.
         duty: Duty,

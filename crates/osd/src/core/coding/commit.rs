@@ -27,7 +27,7 @@ fn convert(
     config: &Config,
 ) -> Option<(Blob, ObjectState)> {
     let mut state = view.state()?.clone();
-    let ignores_rollback = Canary::CommitAfterRollback.is(config.coding_canary);
+    let ignores_rollback = Canary::CommitAfterRollback.is_on();
     let is_same = ignores_rollback
         || state.coded().map(|coded| coded.generation) == seen.coded.as_ref().map(|coded| coded.generation);
     // A new clone must be converted first, or it would share nothing with its head afterwards.
@@ -38,16 +38,16 @@ fn convert(
             let (mut coded, mut rewritten) = (state.is_foldable().then(|| coded.clone())?, BlockSet::EMPTY);
             if state.version == seen.version {
                 coded.whole_at = state.info.user_version;
-            } else if !Canary::PunchRewrittenBlock.is(config.coding_canary) {
+            } else if !Canary::PunchRewrittenBlock.is_on() {
                 let dirty = pg
                     .patch(&seen.object, state.version, seen.version)
                     .map(|patch| BlockSet::touching(&patch.dirty));
                 rewritten = dirty.or(ignores_rollback.then_some(BlockSet::EMPTY))?;
             }
-            if Canary::FoldMakesClone.is(config.coding_canary) {
+            if Canary::FoldMakesClone.is_on() {
                 state.info.snap_seq = 0;
             }
-            if Canary::DiscardKeepsBit.is(config.coding_canary) {
+            if Canary::DiscardKeepsBit.is_on() {
                 state.coded.clone_from(&seen.coded);
             }
             conversion::fold(

@@ -307,7 +307,7 @@ impl Osd {
         let (now, from) = (self.now.steady, self.whoami());
         let is_unused =
             self.maps.current()?.shard_sets(pgid).iter().find(|set| set.code.id == code)?.is_unused;
-        let is_hasty = Canary::PutBeforeHandover.is(self.config.coding_canary);
+        let is_hasty = Canary::PutBeforeHandover.is_on();
         let telling = &mut self.coding.work_queues.get_mut(&pgid)?.telling;
         telling.stored_at = (!is_hasty).then_some(now);
         let must_tell = telling.confirming.is_none() && !is_hasty;

@@ -55,7 +55,6 @@ pub enum CodingQuery {
     Strays {
         /// The map that decides.
         map: Arc<OsdMap>,
-        /// This OSD.
         whoami: OsdId,
         /// `shelf` and `next` of the previous answer.
         after: Option<(Shelf, Option<ObjectKey>)>,
@@ -93,7 +92,6 @@ pub enum ShelfChange {
         shard: ObjectKey,
         /// Its content.
         put: Box<Put>,
-        /// Whether the shelf has one of this name.
         replaces: bool,
         /// Most blocks that it shares with its base.
         shared_blocks: u64,
@@ -110,7 +108,6 @@ fn set_of(map: &OsdMap, Shelf { pool, code, .. }: Shelf, hash: u32) -> Option<&S
         .find(|set| set.code.id == code)
 }
 
-/// Whether the map has an OSD keep the shards with this hash on a shelf.
 pub(crate) fn keeps_shard(map: &OsdMap, osd: OsdId, shelf: Shelf, hash: u32) -> bool {
     set_of(map, shelf, hash)
         .and_then(|set| set.holders.get(usize::from(shelf.position)))

@@ -41,7 +41,7 @@ impl Osd {
             data: blocks * BLOCK,
             index: SHARD_COPY_BYTES + SHARED_BLOCK_BYTES * (blocks + 2 * shared_blocks),
         };
-        let share = if Canary::FoldPricedAsWrite.is(self.config.coding_canary) {
+        let share = if Canary::FoldPricedAsWrite.is_on() {
             self.config.failsafe_full
         } else {
             self.config.recovery_full
@@ -131,7 +131,7 @@ impl Osd {
         let total = self.fullness.usage().total_bytes().max(1);
         let stays_below_full = !map.ratios.full.reached_by(used.saturating_add(bytes), total);
         if stays_below_full && !map.ratios.backfillfull.reached_by(used, total)
-            || Canary::ShardsFillOsds.is(self.config.coding_canary)
+            || Canary::ShardsFillOsds.is_on()
         {
             return true;
         }

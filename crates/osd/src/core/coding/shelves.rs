@@ -148,10 +148,7 @@ impl Osd {
                 || !held.iter().any(|other| lock == Lock::All || [lock, Lock::All].contains(other));
             // One that waits holds later ones up, so that it does not starve.
             held.extend((has_map && lock != Lock::Nothing).then_some(lock));
-            match has_map && is_free {
-                true => self.start_job(job),
-                false => self.coding.shelves.waiting.push_back(job),
-            }
+            if has_map && is_free { self.start_job(job) } else { self.coding.shelves.waiting.push_back(job) }
         }
     }
 

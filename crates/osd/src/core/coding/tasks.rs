@@ -139,7 +139,6 @@ impl Osd {
             } else {
                 Default::default()
             },
-            canary: self.config.coding_canary,
         };
         let tasks = &mut self.coding.tasks;
         tasks.last += 1;
@@ -204,9 +203,10 @@ impl Osd {
                 return self.await_barrier((caller, pgid, head, self.now.steady));
             }
             (Call::Settled(object), Some(group)) => {
-                let reply = match group.pg.is_serving() {
-                    true => Reply::Settled(group.pg.settled_for(&object)),
-                    false => Reply::Ended(Err(Error::Unavailable)),
+                let reply = if group.pg.is_serving() {
+                    Reply::Settled(group.pg.settled_for(&object))
+                } else {
+                    Reply::Ended(Err(Error::Unavailable))
                 };
                 return self.reply_to(caller, reply);
             }
@@ -215,10 +215,7 @@ impl Osd {
             }
             (Call::NewGeneration, _) => return self.reply_with_generation(caller, pgid, None),
             (Call::Limit(object), _) => {
-                let floor = self
-                    .coding
-                    .bulk_floor(&object)
-                    .filter(|_| !Canary::SweepRunningFold.is(self.config.coding_canary));
+                let floor = self.coding.bulk_floor(&object).filter(|_| !Canary::SweepRunningFold.is_on());
                 return self.reply_with_generation(caller, pgid, floor);
             }
             (Call::Suspect(object), _) => {
@@ -231,7 +228,7 @@ impl Osd {
 
     pub(super) fn new_generation(&mut self, pgid: PgId) -> Option<Generation> {
         let group = self.pgs.get_mut(&pgid)?;
-        let has_epoch = !Canary::NumberWithoutEpoch.is(self.config.coding_canary);
+        let has_epoch = !Canary::NumberWithoutEpoch.is_on();
         let interval = if has_epoch { group.pg.info().history.same_interval_since } else { Epoch(0) };
         group.generation = Generation::first(interval).max(Generation(group.generation.0 + 1));
         Some(group.generation)

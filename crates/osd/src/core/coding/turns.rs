@@ -76,13 +76,9 @@ impl Osd {
         let pg = &self.pgs.get(&pgid)?.pg;
         let mut sets = map.shard_sets(pgid).to_vec();
         sets.iter_mut().for_each(|set| set.is_unused = false);
-        let has_bug = |bug: Canary| bug.is(self.config.coding_canary) && pg.is_serving();
-        let is_moving = || map.shard_sets(pgid).iter().any(ShardSet::has_target);
-        let ignores_redo = has_bug(Canary::SweepBeforeRedo) || has_bug(Canary::MoveBeforeRedo) && is_moving();
-        let is_hasty = has_bug(Canary::SweepUnfoundObject) || ignores_redo && pg.missing().is_empty();
         Some(Basis {
             interval: pg.info().history.same_interval_since,
-            settled: pg.settled().or(is_hasty.then(Default::default)),
+            settled: pg.settled().or_else(|| is_hasty(pg, map.shard_sets(pgid)).then(Default::default)),
             split_bits: pg.info().split_bits,
             sets,
             code: map.pools.get(&pgid.pool)?.coding.code,
@@ -112,9 +108,8 @@ impl Osd {
             let complete = set.holders.iter().filter_map(Holder::complete).count();
             let least = if is_urgent { usize::from(set.code.data) + 1 } else { set.code.width() };
             // A target would miss the new generation.
-            let is_moving = set.has_target() && !Canary::FoldDuringMove.is(self.config.coding_canary);
-            let are_up =
-                set.serving(map).count() == complete || Canary::SkipPosition.is(self.config.coding_canary);
+            let is_moving = set.has_target() && !Canary::FoldDuringMove.is_on();
+            let are_up = set.serving(map).count() == complete || Canary::SkipPosition.is_on();
             !is_moving && complete >= least && are_up
         };
         Conditions {
@@ -265,9 +260,10 @@ impl Osd {
         let is_quiet = now.ms_since(work_queue.written.1) >= self.config.fold_quiet_ms;
         let counted = work_queue.counted.unwrap_or_default();
         let is_cold = counted.oldest_uncompressed.is_some_and(|oldest| Some(oldest) < cold_before);
-        let converts = match wants_folding && may_change {
-            true => is_quiet && (work_queue.written.0 > 0 || !work_queue.is_tidy),
-            false => work_queue.written.0 > 0,
+        let converts = if wants_folding && may_change {
+            is_quiet && (work_queue.written.0 > 0 || !work_queue.is_tidy)
+        } else {
+            work_queue.written.0 > 0
         } || may_change
             && (is_cold || counted.lacks_allocations || work_queue.outdated().next().is_some());
         // A mere count can wait while its estimate is good, so all PGs together take the time of one.
@@ -288,13 +284,8 @@ impl Osd {
             let news = sets
                 .filter_map(|set| Some((set.code.id, *work_queue.news.0.get(&set.code.id)?, set.changed)));
             for (code, filled, changed) in Vec::from_iter(news) {
-                let filled = filled.map(|since| {
-                    if Canary::EndMoveWithoutSince.is(self.config.coding_canary) {
-                        Epoch(u32::MAX)
-                    } else {
-                        since
-                    }
-                });
+                let filled = filled
+                    .map(|since| if Canary::EndMoveWithoutSince.is_on() { Epoch(u32::MAX) } else { since });
                 self.ask_monitors(Request::Pg(PgCommand::Shards(ShardsDone {
                     from,
                     pg: pgid,
@@ -333,12 +324,13 @@ impl Osd {
                         .get(&Work::Convert)
                         .is_none_or(|at| self.now.steady.ms_since(*at) >= LOOK_MS.1)
                         && !work_queue.is_tidy;
-                match work_queue.passes.contains_key(&Work::Convert) {
-                    true => folding += 1,
-                    false => idle.extend(
+                if work_queue.passes.contains_key(&Work::Convert) {
+                    folding += 1;
+                } else {
+                    idle.extend(
                         (is_new && waiting > 0)
                             .then_some(((Reverse(1_000 * waiting / own.max(1)), *pgid), waiting)),
-                    ),
+                    )
                 }
             }
         }
@@ -479,4 +471,11 @@ impl Osd {
             matches!(work_queue.task, Some((_, Work::Reconcile | Work::Rebuild, _)))
         })
     }
+}
+
+/// Whether a canary takes a PG for settled that is not.
+fn is_hasty(pg: &cairn_pg::Pg, sets: &[ShardSet]) -> bool {
+    let ignores_redo = Canary::SweepBeforeRedo.is_on()
+        || Canary::MoveBeforeRedo.is_on() && sets.iter().any(ShardSet::has_target);
+    (Canary::SweepUnfoundObject.is_on() || ignores_redo && pg.missing().is_empty()) && pg.is_serving()
 }

@@ -240,8 +240,12 @@ impl WorkQueue {
     pub fn release(&mut self, object: ObjectKey) {
         match self.deleted.len() < NAMES_MAX {
             _ if self.basis.sets.is_empty() => {}
-            true => _ = self.deleted.insert(object),
-            false => self.is_unswept = true,
+            true => {
+                _ = self.deleted.insert(object);
+            }
+            false => {
+                self.is_unswept = true;
+            }
         }
     }
 

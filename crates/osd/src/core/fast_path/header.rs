@@ -139,7 +139,6 @@ pub struct LoggedWrite {
     pub entry: LogEntry,
     /// Byte offset in the entry's object.
     pub offset: u64,
-    /// Data to write.
     pub data: Segment,
     /// Info of the object after the write.
     pub info: Info,

@@ -172,7 +172,7 @@ impl Osd {
             self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
         }
         // The next write of the object goes by the cache, and need not wait for this one.
-        if !self.config.pg.canary(Canary::StaleHandle) {
+        if !Canary::StaleHandle.is_on() {
             let state = self.cache.get(header.pgid, &op.object).expect(PREPARED);
             (state.version, state.size, state.info) =
                 (header.order.version, header.size_after(&data), header.info);

@@ -105,7 +105,7 @@ impl Osd {
     /// Schedules a probe of the paths to an OSD's machine.
     pub(in crate::core) fn suspect(&mut self, osd: OsdId, suspicion: Suspicion) {
         let Some(map) = self.maps.current() else { return };
-        let Some(info) = map.osds.get(&osd).filter(|_| !self.config.pg.canary(Canary::NoPathProbes)) else {
+        let Some(info) = map.osds.get(&osd).filter(|_| !Canary::NoPathProbes.is_on()) else {
             return;
         };
         let own = self.boot.addresses();

@@ -53,7 +53,7 @@ impl Watchdog {
 impl Peers {
     /// Closes the connections of links that wait too long. Call it with each heartbeat.
     pub(super) fn reconnect_stalled(&mut self, now: Steady, out: &mut Vec<Effect>) {
-        if self.config.pg.canary(Canary::KeepStalledLink) {
+        if Canary::KeepStalledLink.is_on() || Canary::KeepForgottenLink.is_on() {
             return;
         }
         let grace = self.config.heartbeat_grace_ms / self.config.heartbeat_interval_ms.max(1);

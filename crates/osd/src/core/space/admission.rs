@@ -135,7 +135,7 @@ impl Osd {
         let pool = self.maps.current()?.pools.get(&op.pgid.pool);
         let is_trimming = pool.is_some_and(|pool| trimmed < pool.snap_removed_at);
         let (takes, claim) = price(op, change, deletes, result_len, is_trimming);
-        if claim != Claim::Write && takes.data == 0 && self.config.pg.canary(Canary::DiscardsAreFree) {
+        if claim != Claim::Write && takes.data == 0 && Canary::DiscardsAreFree.is_on() {
             return None;
         }
         let pool = op.pgid.pool;

@@ -3,8 +3,8 @@
 
 use super::client::Client;
 use super::wire::{Op, READ, WRITE};
-use crate::core::storm::seed;
 use crate::core::world::{MS, POOL, World};
+use cairn_core::kit::seeds;
 use cairn_pg::Canary;
 use cairn_types::{OsdFlag, OsdId, PgId};
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ fn heal(world: &mut World) {
 fn storm(seed: u64, canary: Option<Canary>) -> Result<(), String> {
     let world = &mut World::new(seed, 3 + (seed % 2) as i32);
     world.is_recorded = false;
-    world.config.pg.canary = canary;
+    Canary::set(canary);
     world.config.pg.log_min_entries = 8;
     world.config.full_told_ms = 30;
     if !seed.is_multiple_of(3) {
@@ -165,8 +165,7 @@ fn storm(seed: u64, canary: Option<Canary>) -> Result<(), String> {
 
 #[test]
 fn ceph_storms() {
-    let seeds = seed("CAIRN_OSD_SEED").map_or(0..seed("CAIRN_OSD_SEEDS").unwrap_or(4), |one| one..one + 1);
-    for seed in seeds {
+    for seed in seeds::range(0..4) {
         println!("seed {seed}");
         assert_eq!(storm(seed, None), Ok(()), "seed {seed}");
     }

@@ -3,7 +3,8 @@
 use super::*;
 
 fn filled(seed: u64, osds: usize, canary: Option<Canary>) -> World {
-    let config = Config { log_min_entries: 4, log_max_entries: 6, canary, ..sim_config() };
+    Canary::set(canary);
+    let config = Config { log_min_entries: 4, log_max_entries: 6, ..sim_config() };
     let mut world = cluster_from(seed, osds, 3, config);
     for value in 0..30 {
         done(&mut world, value as usize % 8, Action::Set(value));

@@ -43,7 +43,8 @@ fn what_no_copy_has_is_reported_and_left_out() {
 #[test]
 fn the_next_primary_reports_lost_data() {
     for canary in [None, Some(Canary::ForgetLostData)] {
-        let mut world = cluster(3, Config { canary, ..sim_config() });
+        Canary::set(canary);
+        let mut world = cluster(3, sim_config());
         done(&mut world, 0, Action::Append(7));
         // The cluster's level rises meanwhile.
         world.run_until(world.now + 1_000 * MS);
@@ -172,7 +173,8 @@ fn make_unfound(world: &mut World) {
 #[test]
 fn read_errors_that_spare_the_comparison_do_not_leave_an_object_unfound() {
     for canary in [None, Some(Canary::SalvageOnce)] {
-        let mut world = cluster(3, Config { canary, ..sim_config() });
+        Canary::set(canary);
+        let mut world = cluster(3, sim_config());
         make_unfound(&mut world);
         end_read_errors(&mut world);
         world.drive(primary(&world), Event::SalvageUnfound);
@@ -188,7 +190,8 @@ fn read_errors_that_spare_the_comparison_do_not_leave_an_object_unfound() {
 #[test]
 fn read_errors_get_ten_minutes_in_each_life_of_an_object() {
     for canary in [None, Some(Canary::GiveUpAtReadError)] {
-        let mut world = cluster(3, Config { canary, ..sim_config() });
+        Canary::set(canary);
+        let mut world = cluster(3, sim_config());
         make_unfound(&mut world);
         salvage_for(&mut world, 400);
         assert_eq!(unfound(&world) == 1, canary.is_none());
@@ -209,7 +212,8 @@ fn an_outvoted_copy_does_not_spread_while_the_others_cannot_read() {
     for (canary, place) in
         [None, Some(Canary::TrustOutvotedCopy)].into_iter().flat_map(|it| [(it, 0), (it, 1)])
     {
-        let mut world = cluster(3, Config { canary, ..sim_config() });
+        Canary::set(canary);
+        let mut world = cluster(3, sim_config());
         done(&mut world, 0, Action::Append(7));
         let outvoted = [primary(&world), replicas(&world)[0]][place];
         let store = &mut world.nodes.get_mut(&outvoted).unwrap().store;

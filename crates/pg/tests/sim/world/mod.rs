@@ -11,6 +11,7 @@ use crate::authority::Authority;
 use crate::checker::{Action, Operation};
 use crate::store::Store;
 use cairn_core::kit::Rng;
+use cairn_core::kit::timeline::Timeline;
 use cairn_core::{Now, Steady};
 use cairn_pg::*;
 use cairn_types::{Epoch, ObjectId, OsdId, PgId, PoolId, SnapId};
@@ -118,7 +119,7 @@ pub struct Setup {
 pub struct World {
     pub rng: Rng,
     pub now: u64,
-    queue: BTreeMap<(u64, u64), Ev>,
+    line: Timeline<Ev>,
     seq: u64,
     pub authority: Authority,
     pub nodes: BTreeMap<OsdId, Node>,
@@ -232,7 +233,7 @@ impl World {
         let mut world = World {
             rng,
             now: 0,
-            queue: BTreeMap::new(),
+            line: Timeline::default(),
             seq: 0,
             authority,
             nodes,
@@ -259,7 +260,7 @@ impl World {
             events: 0,
             faults: BTreeMap::new(),
             violation: None,
-            trace: std::env::var_os("CAIRN_SIM_TRACE").is_some(),
+            trace: cairn_core::kit::seeds::is_traced(),
         };
         world.publish_maps();
         world
@@ -267,7 +268,7 @@ impl World {
 
     fn at(&mut self, at: u64, ev: Ev) {
         self.seq += 1;
-        self.queue.insert((at.max(self.now), self.seq), ev);
+        self.line.at(cairn_core::Steady(at.max(self.now)), ev);
     }
 
     fn after(&mut self, delay: u64, ev: Ev) {
@@ -292,9 +293,8 @@ impl World {
     /// Runs until `until` (virtual microseconds) or the first violation.
     pub fn run_until(&mut self, until: u64) {
         while self.violation.is_none() {
-            let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) else { break };
-            self.now = entry.key().0;
-            let ev = entry.remove();
+            let Some(ev) = self.line.next_until(cairn_core::Steady(until)) else { break };
+            self.now = self.line.now().0;
             self.events += 1;
             self.log(|| format!("{ev:?}"));
             self.dispatch(ev);

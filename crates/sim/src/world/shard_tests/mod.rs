@@ -117,9 +117,10 @@ fn lost_blocks_stay_errors_and_let_a_code_be_retired() {
             })?;
             for chunk in 0..8 {
                 let read = world.read(0, chunk * CHUNK, CHUNK);
-                match lost.iter().any(|(position, _)| *position as u64 == chunk % 4) {
-                    true => assert!(read.unwrap_err().contains(&format!("{:?}", cairn_wire::ErrorCode::IO))),
-                    false => read?,
+                if lost.iter().any(|(position, _)| *position as u64 == chunk % 4) {
+                    assert!(read.unwrap_err().contains(&format!("{:?}", cairn_wire::ErrorCode::IO)))
+                } else {
+                    read?
                 }
             }
             assert!(world.pg_on(world.replicas()[0]).info().history.is_inconsistent());

@@ -2,6 +2,7 @@
 
 use super::script::{Outcome, shape_of, start};
 use crate::network::HostId;
+use cairn_core::kit::seeds;
 use cairn_types::OsdId;
 
 fn cut_power(seed: u64, lost: [i32; 2]) -> Outcome {
@@ -27,8 +28,7 @@ fn cut_power(seed: u64, lost: [i32; 2]) -> Outcome {
 
 #[test]
 fn any_two_disks_can_be_lost_after_a_power_cut() {
-    let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let (first, cuts) = (setting("CAIRN_CUTS_FIRST", 1), setting("CAIRN_CUTS", 15));
+    let (first, cuts) = (seeds::first(1), seeds::runs(15));
     let pairs = (0..6).flat_map(|a| (0..a).map(move |b| [a, b]));
     for (seed, lost) in (first..first + cuts).zip(pairs.cycle().skip(first as usize % 15)) {
         assert_eq!(cut_power(seed, lost), Ok(()), "seed {seed}");

@@ -18,9 +18,10 @@ use cairn_balance::forecast::Survey;
 use cairn_balance::shards::Sites;
 use cairn_client::core::Event;
 use cairn_coding::Canary as Bug;
+use cairn_core::kit::seeds;
 use cairn_crush::layout::Layout;
 use cairn_crush::{Step, binary};
-use cairn_mon::monitor::PlacementCanary;
+use cairn_mon::Canary as MonCanary;
 use cairn_mon::service::osd::shards::choose;
 use cairn_mon_api::{ClusterCommand, CrushChange, CrushEdit, OsdCommand, PoolCommand, PoolSetting, Request};
 use cairn_types::{Code, OsdFlag, OsdId, PgId};
@@ -379,8 +380,7 @@ fn run(seed: u64, canary: Option<Canary>, tally: &mut Tally) -> Outcome {
 
 #[test]
 fn background_work_never_fills_unequal_disks() {
-    let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let (first, seeds) = (setting("CAIRN_SPACE_FIRST", 1), setting("CAIRN_SPACE_SEEDS", 10));
+    let (first, seeds) = (seeds::first(1), seeds::runs(10));
     let mut tally = Tally::default();
     let failed =
         |seed: &u64| run(*seed, None, &mut tally).inspect_err(|why| println!("seed {seed}: {why}")).is_err();
@@ -394,9 +394,9 @@ fn background_work_never_fills_unequal_disks() {
 fn shards_that_fill_disks_expand_or_need_a_room_are_found() {
     for (bug, first, story) in [
         (Canary::Coding(Bug::ShardsFillOsds), 2, ["has filled an OSD", "the code becomes"]),
-        (Canary::Placement(PlacementCanary::ShardsReserveNothing), 3, ["has filled an OSD", "is lost"]),
+        (Canary::Placement(MonCanary::ShardsReserveNothing), 3, ["has filled an OSD", "is lost"]),
         (Canary::Coding(Bug::RecodingExpands), 31, ["points off", "the code becomes"]),
-        (Canary::Placement(PlacementCanary::ShardsIgnoreRooms), 13, ["the loss of room", "rooms: true"]),
+        (Canary::Placement(MonCanary::ShardsIgnoreRooms), 13, ["the loss of room", "rooms: true"]),
     ] {
         let finds = |seed: &u64| {
             run(*seed, Some(bug), &mut Tally::default())

@@ -14,6 +14,7 @@ use crate::rng::Rng;
 use crate::shape::Shape;
 use cairn_client::core::{Event, Submit};
 use cairn_client::{OpAnswer, OpError};
+use cairn_core::kit::seeds;
 use cairn_mon_api::{OsdCommand, Request};
 use cairn_pg::{Canary as Bug, Pg, State};
 use cairn_types::{ObjectId, OsdId, SnapId};
@@ -401,8 +402,7 @@ fn tell(story: &mut Story, disks_return: bool, tally: &mut Tally) -> Outcome {
 
 #[test]
 fn only_lost_writes_fail_after_unfound_objects_are_given_up() {
-    let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let (first, seeds) = (setting("CAIRN_UNFOUND_FIRST", 1), setting("CAIRN_UNFOUND_SEEDS", 20));
+    let (first, seeds) = (seeds::first(1), seeds::runs(20));
     let mut tally = Tally::default();
     let failed = |seed| Some(format!("seed {seed}: {}", run(seed, None, &mut tally).err()?));
     let failures: Vec<String> = (first..first + seeds).filter_map(failed).take(20).collect();

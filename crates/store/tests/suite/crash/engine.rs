@@ -176,8 +176,8 @@ impl Subject for Store {
             ..OpenOptions::default()
         };
         let runner = Late::new(device.handle().event_count(), self.commit_looks);
-        let engine = Engine::open_with_canary(device, &options, Box::new(runner), self.canary)
-            .map_err(|error| error.to_string())?;
+        Canary::set(self.canary);
+        let engine = Engine::open(device, &options, Box::new(runner)).map_err(|error| error.to_string())?;
         Ok(Open { engine, events: Vec::new() })
     }
 

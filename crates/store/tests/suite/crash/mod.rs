@@ -5,6 +5,7 @@ mod engine;
 mod harness;
 mod journal;
 
+use cairn_core::kit::seeds;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_store::Canary;
@@ -65,28 +66,24 @@ fn every_flaw_in_a_journal_is_found() {
     }
 }
 
-/// Number of crash points in one run. `CAIRN_CRASH_POINTS` sets another number (`./test --long` uses 10^6), and
-/// `CAIRN_CRASH_SEED` sets the first seed.
+/// Number of crash points in one run. `CAIRN_RUNS` sets another number (`./test --long` uses 10^6), and
+/// `CAIRN_SEED` sets the first seed.
 const CRASH_POINTS: u64 = 20_000;
 /// Number of crash points within which each canary must be found.
 const CANARY_POINTS: u64 = 100_000;
 
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
-}
-
 #[test]
 fn a_power_cut_at_any_boundary_leaves_a_prefix_with_everything_acknowledged() {
-    let wanted = setting("CAIRN_CRASH_POINTS", CRASH_POINTS);
-    let points = crash_points(&Store::sound(), wanted, setting("CAIRN_CRASH_SEED", 1), EFFORT)
+    let wanted = seeds::runs(CRASH_POINTS);
+    let points = crash_points(&Store::sound(), wanted, seeds::first(1), EFFORT)
         .unwrap_or_else(|failure| panic!("{failure}"));
     println!("{points} crash points");
 }
 
 #[test]
 fn a_power_cut_at_any_boundary_leaves_the_same_in_an_encrypted_store() {
-    let wanted = setting("CAIRN_CRASH_POINTS", CRASH_POINTS) / 2;
-    let points = crash_points(&Store::encrypted(), wanted, setting("CAIRN_CRASH_SEED", 1), EFFORT)
+    let wanted = seeds::runs(CRASH_POINTS).div_ceil(2);
+    let points = crash_points(&Store::encrypted(), wanted, seeds::first(1), EFFORT)
         .unwrap_or_else(|failure| panic!("{failure}"));
     println!("{points} crash points");
 }

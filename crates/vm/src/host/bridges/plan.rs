@@ -133,9 +133,10 @@ pub fn remove(network: &Network, name: &str, wanted: &Bridge) -> Result<Plan, St
 pub fn check_firewall(network: &Network, ruleset: &str, from: &str, to: &str) -> Result<(), String> {
     let is_named = |link: &str| ruleset.contains(&format!("\"{link}\""));
     let has_addresses = network.link(from).is_some_and(|link| link.addresses().next().is_some());
-    match has_addresses && is_named(from) && !is_named(to) {
-        true => Err(format!("the firewall has rules for {from}, but none for {to}: add them first")),
-        false => Ok(()),
+    if has_addresses && is_named(from) && !is_named(to) {
+        Err(format!("the firewall has rules for {from}, but none for {to}: add them first"))
+    } else {
+        Ok(())
     }
 }
 

@@ -1,4 +1,6 @@
 //! Plans against the real `ip` and kernel, each test in a network namespace of its own.
+//!
+//! Needs: root, nftables
 
 use super::network::Network;
 use super::plan::{self, Bridge, Plan};
@@ -45,9 +47,10 @@ impl Machine {
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         ip.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = ip.wait_with_output().unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(format!("{}: {input}", String::from_utf8_lossy(&output.stderr))),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(format!("{}: {input}", String::from_utf8_lossy(&output.stderr)))
         }
     }
 

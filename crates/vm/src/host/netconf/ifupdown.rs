@@ -122,9 +122,10 @@ fn is_of_link(line: &str) -> bool {
         ["route", "ro", "r", "rule", "address", "addr", "a", "neigh", "iptables", "ip6tables"]
             .contains(&word.rsplit('/').next().unwrap_or(word))
     };
-    match HOOKS.contains(&key.as_str()) {
-        true => !words(line).iter().any(is_about_ip),
-        false => OF_LINK.iter().any(|start| key.starts_with(start)),
+    if HOOKS.contains(&key.as_str()) {
+        !words(line).iter().any(is_about_ip)
+    } else {
+        OF_LINK.iter().any(|start| key.starts_with(start))
     }
 }
 

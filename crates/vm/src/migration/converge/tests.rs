@@ -71,6 +71,7 @@ async fn query(qmp: &Qmp, what: &str) -> Value {
     qmp.execute(&format!("query-{what}"), json!({})).await.unwrap()
 }
 
+// Needs: guests
 #[tokio::test]
 async fn qemu_hands_a_busy_guest_over_with_a_higher_limit() {
     let (_qemu, qmp, outcome) = migrate_busy_guest(512 << 10, PATIENCE).await;
@@ -79,6 +80,7 @@ async fn qemu_hands_a_busy_guest_over_with_a_higher_limit() {
     assert!(query(&qmp, "migrate-parameters").await["downtime-limit"].as_u64() > Some(DOWNTIME_MIN_MS));
 }
 
+// Needs: guests
 #[tokio::test]
 async fn qemu_runs_a_guest_unthrottled_after_the_deadline() {
     let (_qemu, qmp, outcome) = migrate_busy_guest(200 << 10, Duration::from_secs(5)).await;

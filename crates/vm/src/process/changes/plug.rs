@@ -135,9 +135,10 @@ impl Live {
     }
 
     async fn unplug(&mut self, id: &str) -> Result<(), ChangeError> {
-        match hotplug::unplug(&self.qmp, id).await? {
-            true => Ok(self.forget_ejected().await?),
-            false => Err(ChangeError::Kept),
+        if hotplug::unplug(&self.qmp, id).await? {
+            Ok(self.forget_ejected().await?)
+        } else {
+            Err(ChangeError::Kept)
         }
     }
 

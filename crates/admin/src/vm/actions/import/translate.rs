@@ -188,11 +188,12 @@ impl Translation {
             return;
         }
         for gateway in from.nics.iter().flat_map(|nic| &nic.gateways) {
-            match init.card_to(*gateway).is_some()
+            if init.card_to(*gateway).is_some()
                 && init.gateways.iter().all(|it| it.is_ipv4() != gateway.is_ipv4())
             {
-                true => init.gateways.push(*gateway),
-                false => differences.push(format!("gateway {gateway}")),
+                init.gateways.push(*gateway)
+            } else {
+                differences.push(format!("gateway {gateway}"))
             }
         }
         init.dns = from.dns.iter().copied().take(DNS_MAX).collect();

@@ -68,20 +68,22 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         .collect();
     let summary = format!("{} down", count_of(down.len() as u64, "OSD"));
     let replacement = replacement(view, topology, &down);
-    let step = match are_destroyed(view, &down) {
-        true => format!("a destroyed OSD cannot start; replace it: {replacement}"),
-        false => format!(
+    let step = if are_destroyed(view, &down) {
+        format!("a destroyed OSD cannot start; replace it: {replacement}")
+    } else {
+        format!(
             "look at the OSD's log and its disk, and start it again; if the disk is dead, replace it: {replacement}"
-        ),
+        )
     };
     let is_orphan = |osd: &OsdId| {
         !map.osds[osd].is_destroyed() && map.auth.get(&(*osd).into()).is_some_and(|it| it.is_revoked())
     };
-    let step = match down.iter().any(is_orphan) {
-        true => format!(
+    let step = if down.iter().any(is_orphan) {
+        format!(
             "if its machine was removed or reinstalled, take the disk over with `cairn osd adopt`; otherwise {step}"
-        ),
-        false => step,
+        )
+    } else {
+        step
     };
     // A link that comes and goes is as likely as a disk.
     let all_flap = down.iter().all(|osd| flapping_until(view.state.osd_record(*osd), view.now).is_some());
@@ -103,9 +105,10 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
     let summary = format!("{} ({}) down", count_of(dead.len() as u64, "host"), count_of(osds as u64, "OSD"));
     let machines = machines(view.state, view.quorum);
     let answers = |host: &str| machines.get(host).is_some_and(|machine| !machine.is_down());
-    let step = match dead.iter().all(|(host, _)| answers(host)) {
-        true => "the machine answers, but none of its OSDs: look at its disks and their controller",
-        false => "look at the host's power and network, then start its daemons",
+    let step = if dead.iter().all(|(host, _)| answers(host)) {
+        "the machine answers, but none of its OSDs: look at its disks and their controller"
+    } else {
+        "look at the host's power and network, then start its daemons"
     };
     add(health, HealthCode::OsdHostDown, Severity::Warning, summary, detail, remedy.unwrap_or(step));
 }
@@ -239,9 +242,10 @@ fn fullness(view: View<'_>, health: &mut Health) {
 
 fn flags(map: &OsdMap, health: &mut Health) {
     let set: Vec<OsdFlag> = map.flags.iter().collect();
-    let severity = match map.flags.has(OsdFlag::Pause) || map.flags.has(OsdFlag::Full) {
-        true => Severity::Error,
-        false => Severity::Warning,
+    let severity = if map.flags.has(OsdFlag::Pause) || map.flags.has(OsdFlag::Full) {
+        Severity::Error
+    } else {
+        Severity::Warning
     };
     let detail = set.iter().map(|flag| match flag {
         OsdFlag::Pause => "flag 'pause' is set: all reads and writes of clients wait".to_owned(),
@@ -252,9 +256,10 @@ fn flags(map: &OsdMap, health: &mut Health) {
     let summary = format!("flag(s) {} set", map.flags);
     let unset = set.iter().filter(|flag| **flag != OsdFlag::Full);
     let unset = unset.map(|flag| format!("`cairn osd unset {flag}`")).collect::<Vec<_>>().join(", ");
-    let step = match unset.is_empty() {
-        true => "make room: 'full' clears itself".to_owned(),
-        false => format!("clear each when its reason is over: {unset}"),
+    let step = if unset.is_empty() {
+        "make room: 'full' clears itself".to_owned()
+    } else {
+        format!("clear each when its reason is over: {unset}")
     };
     add(health, HealthCode::OsdMapFlags, severity, summary, detail, &step);
 }
@@ -302,16 +307,15 @@ fn slow_disks(view: View<'_>, topology: &Topology, health: &mut Health) {
     let judged = view.digest.map(|digest| slow::judge(topology, map, digest)).unwrap_or_default();
     detail.extend(judged.into_values().flatten().map(|slow| line(slow, "takes")));
     let summary = format!("{} much slower than others", count_of(detail.len() as u64, "disk"));
-    let step = match is_quarantined {
-        true => &format!(
+    let step = if is_quarantined {
+        &format!(
             "look at the disk (`smartctl -a`) and the kernel's log. Its OSD boots by itself when the disk is fast again or its copies are needed, \
-             and at once after `cairn osd in ID`. To replace the disk: {}",
+         and at once after `cairn osd in ID`. To replace the disk: {}",
             replacement(view, topology, &quarantine::quarantined(view.state).collect::<Vec<_>>())
-        ),
-        false => {
-            "writes to its groups wait for it: look at the disk (`smartctl -a`) and the kernel's log. The monitors take it out of service if it stays so \
-             and no group needs it; `cairn osd out ID` copies its data elsewhere"
-        }
+        )
+    } else {
+        "writes to its groups wait for it: look at the disk (`smartctl -a`) and the kernel's log. The monitors take it out of service if it stays so \
+         and no group needs it; `cairn osd out ID` copies its data elsewhere"
     };
     add(health, HealthCode::OsdSlowDisk, Severity::Warning, summary, detail, step);
 }

@@ -46,9 +46,10 @@ pub(super) fn record(history: &mut History, update: &Update) {
     }
     (history.version, history.observed) = (history.version + 1, update.observed);
     for (key, events) in &update.events {
-        match events.is_empty() {
-            true => history.events.remove(key),
-            false => history.events.insert(*key, events.clone()),
+        if events.is_empty() {
+            history.events.remove(key)
+        } else {
+            history.events.insert(*key, events.clone())
         };
     }
 }

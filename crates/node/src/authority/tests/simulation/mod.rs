@@ -1,7 +1,7 @@
 //! Node agents and signers under faults: their real code, files and certificates, with simulated clocks and messages.
 //! One command or round of an agent runs at a time.
 //!
-//! `CAIRN_SIGNER_SEEDS=N` runs more seeds, from `CAIRN_SIGNER_FIRST=N` on. A failure prints its events.
+//! `CAIRN_RUNS=N` runs more seeds, from `CAIRN_SEED=N` on. A failure prints its events.
 
 mod events;
 mod monitors;
@@ -9,19 +9,16 @@ mod network;
 mod promises;
 mod world;
 
-use crate::authority::canary::{ACTIVE, Canary};
+use crate::authority::canary::Canary;
 use crate::authority::{key, signers};
 use cairn_conf::ClientConf;
 use cairn_core::kit::Rng;
+use cairn_core::kit::seeds;
 use cairn_types::SocketAddrs;
 use events::{DAY_MS, Event, HOUR_MS};
 use world::World;
 
 const EVENTS: usize = 10;
-
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
-}
 
 /// Grows the cluster to three machines with a monitor and one without.
 async fn fill(world: &mut World) -> Result<(), String> {
@@ -137,14 +134,12 @@ fn run(seed: u64, themes: &[Theme]) -> Option<String> {
 
 #[test]
 fn signers_keep_their_promises() {
-    let (first, seeds) =
-        (number("CAIRN_SIGNER_FIRST").unwrap_or(93), number("CAIRN_SIGNER_SEEDS").unwrap_or(1));
     let shuffled = |seed| {
         let mut themes = THEMES;
         Rng::fork(seed, "themes").shuffle(&mut themes);
         run(seed, &themes)
     };
-    let failed: Vec<String> = (first..first + seeds).filter_map(shuffled).take(10).collect();
+    let failed: Vec<String> = seeds::range(93..94).filter_map(shuffled).take(10).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
@@ -163,9 +158,9 @@ async fn expired_beside_an_unknown_signer() -> World {
 #[tokio::test]
 async fn expired_signers_find_a_new_monitor_that_they_do_not_know_as_a_signer() {
     let mut world = expired_beside_an_unknown_signer().await;
-    ACTIVE.set(Some(Canary::ListedSignersOnly));
+    Canary::set(Some(Canary::ListedSignersOnly));
     assert_eq!(world.settle().await, Err("there is no quorum".to_owned()));
-    ACTIVE.set(None);
+    Canary::set(None);
     assert_eq!(world.settle().await, Ok(()), "{:#?}", world.trace);
 }
 
@@ -207,10 +202,10 @@ fn every_canary_is_found() {
         (Canary::NewestCaOnly, Theme::LostCa, 35, "is cut off"),
         (Canary::FinishByDatesAlone, Theme::Unheard, 1, "is cut off"),
     ] {
-        ACTIVE.set(Some(canary));
+        Canary::set(Some(canary));
         let seed =
             (first..first + 150).find(|seed| run(*seed, &[theme]).is_some_and(|what| what.contains(says)));
-        ACTIVE.set(None);
+        Canary::set(None);
         let seed = seed.unwrap_or_else(|| panic!("{canary:?} was not found"));
         println!("{canary:?}: seed {seed}");
         assert_eq!(run(seed, &[theme]), None, "without {canary:?}");

@@ -163,9 +163,10 @@ impl World {
 
     pub async fn switch(&mut self, n: u8, on: bool) {
         let machine = self.machines.get_mut(&n).unwrap();
-        machine.keeper = match on {
-            true => Some(Keeper::start(machine.host.clone(), &machine.layout, Arc::default()).await.unwrap()),
-            false => None,
+        machine.keeper = if on {
+            Some(Keeper::start(machine.host.clone(), &machine.layout, Arc::default()).await.unwrap())
+        } else {
+            None
         };
     }
 

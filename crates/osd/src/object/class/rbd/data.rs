@@ -91,10 +91,11 @@ pub fn assert_snapc_seq(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     if wanted > 1 {
         return fail(ErrorCode::OPNOTSUPP);
     }
-    let was_written = match call.work.state.exists {
-        true => call.work.state.info.snap_seq >= seq,
+    let was_written = if call.work.state.exists {
+        call.work.state.info.snap_seq >= seq
+    } else {
         // Only its clones remember a deleted object.
-        false => seq < SnapId::HEAD.0 && call.work.version(SnapId(seq.max(1)))?.at != SnapId::HEAD,
+        seq < SnapId::HEAD.0 && call.work.version(SnapId(seq.max(1)))?.at != SnapId::HEAD
     };
     if was_written == (wanted == 1) { nothing() } else { fail(ErrorCode::RANGE) }
 }

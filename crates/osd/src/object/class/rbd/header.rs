@@ -379,7 +379,6 @@ pub fn get_all_features(_: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     })
 }
 
-/// Group of an image.
 pub fn image_group_get(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     call.work.need()?;
     if let Some(spec) = call.work.omap_get(cairn_wire::rbd::GROUP_REF.as_bytes())? {

@@ -82,9 +82,10 @@ impl Call<'_, '_> {
 
     /// Lets a snapshot be found by its name.
     fn name_snap(&mut self, snap: &Snapshot) -> Result<(), Stop> {
-        match snap.namespace == USER_NAMESPACE {
-            true => self.set(&snap_name_key(&snap.name), |out| _ = out.u64(snap.id.0)),
-            false => Ok(()),
+        if snap.namespace == USER_NAMESPACE {
+            self.set(&snap_name_key(&snap.name), |out| _ = out.u64(snap.id.0))
+        } else {
+            Ok(())
         }
     }
 }
@@ -158,10 +159,8 @@ pub fn get_name(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 pub fn add(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let mut from = Reader::new(input);
     let (name, id) = (from.string()?.to_owned(), SnapId(from.u64()?));
-    let namespace = match from.is_empty() {
-        true => USER_NAMESPACE.to_vec(),
-        false => from.section(1)?.1.rest().to_vec(),
-    };
+    let namespace =
+        if from.is_empty() { USER_NAMESPACE.to_vec() } else { from.section(1)?.1.rest().to_vec() };
     if name.is_empty() || id > SNAP_MAX {
         return fail(ErrorCode::INVAL);
     }
