@@ -55,7 +55,11 @@ impl fmt::Display for Report {
         for line in &self.last {
             writeln!(f, "  {line}")?;
         }
-        write!(f, "Again: cargo run --release -p sim -- --profile {profile} --seed {} [--trace]", self.seed)?;
+        write!(
+            f,
+            "Again: cargo run --profile long -p sim -- --profile {profile} --seed {} [--trace]",
+            self.seed
+        )?;
         match canary.and_then(|canary| canary.name()) {
             Some(name) => write!(f, " --canary {name}"),
             None => Ok(()),

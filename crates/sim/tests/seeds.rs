@@ -36,7 +36,7 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
     for seed in seeds.clone() {
         let outcome = run(seed, Options { profile, canary: None });
         if let Some(failure) = outcome.failure {
-            panic!("cargo run --release -p sim -- --profile {profile} --seed {seed}: {failure}");
+            panic!("cargo run --profile long -p sim -- --profile {profile} --seed {seed}: {failure}");
         }
         operations += outcome.figures.operations;
         faults += outcome.figures.faults.values().sum::<u64>();

@@ -52,10 +52,16 @@ impl Load {
     }
 }
 
+pub fn warn_of_slow_build() {
+    if cfg!(debug_assertions) {
+        eprintln!("warning: this build of cairn is not optimised: measure with `cargo build --release`");
+    }
+}
+
 /// Runs a subcommand of `cairn bench`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
-    if cfg!(debug_assertions) && !matches!(command, Command::Recovered) {
-        eprintln!("warning: this build of cairn is not optimised: measure with `cargo build --release`");
+    if !matches!(command, Command::Recovered) {
+        warn_of_slow_build();
     }
     match command {
         Command::Cluster(args) => {

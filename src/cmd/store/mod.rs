@@ -37,10 +37,13 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Dump(args) => dump::run(context, &args),
         Command::ExportMaps(args) => export_maps::run(context, &args),
         Command::ExportShare(args) => export_share::run(context, &args),
-        Command::Bench(args) => match context.format {
-            Format::Text => cairn_bench::store::run(&args, &print).map(drop),
-            Format::Json => print_json(&cairn_bench::store::run(&args, &|_| Ok(()))?),
-        },
+        Command::Bench(args) => {
+            super::bench::warn_of_slow_build();
+            match context.format {
+                Format::Text => cairn_bench::store::run(&args, &print).map(drop),
+                Format::Json => print_json(&cairn_bench::store::run(&args, &|_| Ok(()))?),
+            }
+        }
     };
     outcome.or_else(ignore_broken_pipe)?;
     Ok(ExitCode::SUCCESS)
