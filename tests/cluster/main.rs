@@ -30,7 +30,6 @@ mod disasters;
 mod disks;
 mod documents;
 mod failures;
-mod full_index;
 mod growth;
 mod guards;
 mod guests;

@@ -300,3 +300,12 @@ get_nextest() {
   # In the checkout, a mistake in cargo's configuration would look like a missing nextest.
   (cd / && cargo nextest --version) &>/dev/null || cargo install --locked --root "$cache/nextest" cargo-nextest@0.9.143
 }
+
+# Runs a command, and passes a SIGTERM on to it. The shell waits for it, which would otherwise go on without the lock
+# of .ci/run.
+stoppable() {
+  env --default-signal=INT,QUIT "$@" <&0 &
+  trap 'kill $! 2>/dev/null || :; wait; exit 143' TERM
+  trap 'wait; exit 130' INT
+  wait $!
+}

@@ -60,9 +60,7 @@ pub fn warn_of_slow_build() {
 
 /// Runs a subcommand of `cairn bench`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
-    if !matches!(command, Command::Recovered) {
-        warn_of_slow_build();
-    }
+    let measures = !matches!(command, Command::Recovered);
     match command {
         Command::Cluster(args) => {
             let (text, report) = cluster::run(&options(context)?, &args)?;
@@ -72,6 +70,9 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Write(args) => objects::write(context, &args)?,
         Command::Read(args) => objects::read(context, &args)?,
         Command::Image(args) => image::run(context, &args)?,
+    }
+    if measures {
+        warn_of_slow_build();
     }
     Ok(ExitCode::SUCCESS)
 }

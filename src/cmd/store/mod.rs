@@ -38,11 +38,11 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::ExportMaps(args) => export_maps::run(context, &args),
         Command::ExportShare(args) => export_share::run(context, &args),
         Command::Bench(args) => {
-            super::bench::warn_of_slow_build();
-            match context.format {
+            let measured = match context.format {
                 Format::Text => cairn_bench::store::run(&args, &print).map(drop),
                 Format::Json => print_json(&cairn_bench::store::run(&args, &|_| Ok(()))?),
-            }
+            };
+            measured.inspect(|()| super::bench::warn_of_slow_build())
         }
     };
     outcome.or_else(ignore_broken_pipe)?;

@@ -92,7 +92,8 @@ fn processes_follow_the_orders() {
     let tell = |order| Effect::Tell { incarnation: ONE, order, until };
     let sent = driver.now().steady;
     let spawn = Effect::Spawn { vm: "web".parse().unwrap(), incarnation: ONE };
-    assert_eq!(driver.handle(answer(sent, 1, &[(ONE, Order::Hold)])), []);
+    let effects = driver.handle(answer(sent, 1, &[(ONE, Order::Hold)]));
+    assert!(matches!(effects[..], [Effect::Renew(_)]), "only the first answer is news: {effects:?}");
     assert_eq!(driver.handle(answer(sent, 1, &[(ONE, Order::Start)])), [spawn, tell(Order::Start)]);
     assert_eq!(driver.handle(answer(sent, 2, &[(ONE, Order::Keep)])), [tell(Order::Keep)]);
     assert_eq!(driver.handle(answer(sent, 3, &[])), [tell(Order::Kill)], "nobody wants it");

@@ -515,12 +515,12 @@ impl World {
     }
 
     fn schedule(&mut self, at: u64, what: What) {
-        self.line.at(cairn_core::Steady(at), what);
+        self.line.at(Steady(at), what);
     }
 
     pub fn run_until(&mut self, until_us: u64) {
         while self.check.failures.is_empty() {
-            let Some(what) = self.line.next_until(cairn_core::Steady(until_us)) else { break };
+            let Some(what) = self.line.next_until(Steady(until_us)) else { break };
             let at = self.line.now().0;
             self.now_us = at;
             self.steps += 1;

@@ -325,7 +325,7 @@ impl World {
 
     fn at(&mut self, at: u64, ev: Ev) {
         self.seq += 1;
-        self.line.at(cairn_core::Steady(at.max(self.now)), ev);
+        self.line.at(Steady(at.max(self.now)), ev);
     }
 
     fn after(&mut self, from: u64, to: u64, ev: Ev) {
@@ -335,7 +335,7 @@ impl World {
 
     pub fn run(&mut self, us: u64) {
         let until = self.now + us;
-        while let Some(ev) = self.line.next_until(cairn_core::Steady(until)) {
+        while let Some(ev) = self.line.next_until(Steady(until)) {
             self.now = self.line.now().0;
             // Recording takes longer than everything else. Runs with a liar can be repeated by their seed
             // instead.

@@ -174,7 +174,7 @@ impl Pools {
         state.now = state.now.plus_ms(WATCH_GRACE_MS);
     }
 
-    /// Ends the watches of a client that was paused for too long. It has not heard of that when it goes on.
+    /// Ends the watches of a client that was paused for too long. It has not learned of that when it goes on.
     pub fn pause(&self, io: &MemPool) {
         let mut state = self.state();
         state.bury(io.client);

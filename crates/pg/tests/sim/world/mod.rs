@@ -268,7 +268,7 @@ impl World {
 
     fn at(&mut self, at: u64, ev: Ev) {
         self.seq += 1;
-        self.line.at(cairn_core::Steady(at.max(self.now)), ev);
+        self.line.at(Steady(at.max(self.now)), ev);
     }
 
     fn after(&mut self, delay: u64, ev: Ev) {
@@ -293,7 +293,7 @@ impl World {
     /// Runs until `until` (virtual microseconds) or the first violation.
     pub fn run_until(&mut self, until: u64) {
         while self.violation.is_none() {
-            let Some(ev) = self.line.next_until(cairn_core::Steady(until)) else { break };
+            let Some(ev) = self.line.next_until(Steady(until)) else { break };
             self.now = self.line.now().0;
             self.events += 1;
             self.log(|| format!("{ev:?}"));
