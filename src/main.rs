@@ -1,6 +1,5 @@
 //! `cairn`: the only binary. It is thin: the commands are in `cmd`, and all behaviour is in the crates.
 
-mod allocator;
 mod cmd;
 #[cfg(test)]
 mod command_reference;
@@ -193,6 +192,10 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Store(command) => cmd::store::run(&context, command),
     }
 }
+
+/// An operation allocates some tens of times, for messages, keys and records (`docs/internals/build.md`).
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Daemons and clients of a large cluster need more than the usual 1,024 sockets. A failure here is

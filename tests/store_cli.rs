@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use cairn_store::device::checked::CheckedRegion;
+use cairn_store::device::checked::{Backend, CheckedRegion};
 use cairn_store::device::file::{Access, FileMedium};
 use redb::ReadableTable;
 use serde_json::Value;
@@ -356,7 +356,7 @@ fn change_free_map(dir: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let field = |name: &str| info["superblock"][name].as_u64().unwrap();
     let medium = FileMedium::open(&dir.join("disk"), Access::ReadWrite).unwrap();
     let region = CheckedRegion::open(medium, field("index_offset"), field("index_bytes")).unwrap();
-    let index = redb::Database::builder().create_with_backend(region).unwrap();
+    let index = redb::Database::builder().create_with_backend(Backend(region.into())).unwrap();
     let transaction = index.begin_write().unwrap();
     {
         let mut table = transaction.open_table(BITMAP).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use cairn_store::device::checked::CheckedRegion;
+use cairn_store::device::checked::{Backend, CheckedRegion};
 use cairn_store::device::sim::{Cut, Image, SimDevice, SimHandle, SimOptions, SplitMix64};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
@@ -30,8 +30,8 @@ pub fn damage(input: &[u8]) {
     static SEED: OnceLock<Seed> = OnceLock::new();
     let seed = SEED.get_or_init(seed);
     let handle = device(seed.image.clone());
-    for step in input.chunks_exact(6).take(64) {
-        let [kind, a, b, c, d, value] = *step else { return };
+    for step in input.as_chunks::<6>().0.iter().take(64) {
+        let [kind, a, b, c, d, value] = *step;
         // The head and the table are only a few of many blocks, so half of the damage is aimed at them.
         let within = if kind & 0x80 == 0 { 3 * BLOCK } else { USED };
         let offset = START + u64::from(u32::from_le_bytes([a, b, c, d])) % within;
@@ -70,7 +70,7 @@ fn device(image: Image) -> SimHandle {
 
 fn open(handle: &SimHandle) -> Result<Database, redb::Error> {
     let region = CheckedRegion::open(handle.blocking(), START, LEN)?;
-    Ok(Database::builder().set_cache_size(1 << 20).create_with_backend(region)?)
+    Ok(Database::builder().set_cache_size(1 << 20).create_with_backend(Backend(region.into()))?)
 }
 
 fn content(database: &Database) -> Result<Content, redb::Error> {

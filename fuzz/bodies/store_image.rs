@@ -23,7 +23,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use cairn_store::device::checked::CheckedRegion;
+use cairn_store::device::checked::{Backend, CheckedRegion};
 use cairn_store::device::sim::{Cut, Image, SimDevice, SimHandle, SimOptions};
 use cairn_store::device::{BlockingDevice, Wait};
 use cairn_store::dump::Dump;
@@ -104,8 +104,8 @@ fn sim(image: Image) -> SimHandle {
 fn damaged(seed: &Seed, input: &[u8]) -> (Image, bool) {
     let mut device = sim(seed.image.clone());
     let mut is_sealed = false;
-    for (number, step) in input.chunks_exact(STEP_BYTES).take(STEPS_MAX).enumerate() {
-        let [kind, region, a, b, c, d, more, value] = *step else { break };
+    for (number, step) in input.as_chunks::<STEP_BYTES>().0.iter().take(STEPS_MAX).enumerate() {
+        let [kind, region, a, b, c, d, more, value] = *step;
         let end = device.image().len_bytes();
         let place = u64::from(u32::from_le_bytes([a, b, c, d]));
         let offset = region_offset(seed, region, place) % end;
@@ -261,7 +261,7 @@ fn forge_entry(
 
     let region =
         CheckedRegion::open(device.blocking(), seed.superblock.index_offset, seed.superblock.index_bytes)?;
-    let database = Database::builder().set_cache_size(1 << 20).create_with_backend(region)?;
+    let database = Database::builder().set_cache_size(1 << 20).create_with_backend(Backend(region.into()))?;
     // Changes bytes of an entry's value, truncates it or extends it, as the input says.
     let change = |bytes: &[u8]| {
         let mut bytes = bytes.to_vec();

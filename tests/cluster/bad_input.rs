@@ -175,7 +175,7 @@ fn a_full_cluster_says_so_keeps_what_it_has_and_goes_on_when_there_is_room() {
 
     // Random data, so that no space is saved by holes.
     let mut noise = vec![0_u8; 1 << 20];
-    for (n, word) in noise.chunks_exact_mut(8).enumerate() {
+    for (n, word) in noise.as_chunks_mut::<8>().0.iter_mut().enumerate() {
         word.copy_from_slice(&(n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
     }
     std::fs::write(cluster.path("noise"), noise.repeat(1100)).unwrap();

@@ -31,7 +31,7 @@ impl Scene {
     fn new() -> Self {
         let cluster = Cluster::up("2GiB");
         let mut data = vec![0; DISK_LEN];
-        for (n, word) in data[LOADED_LEN..].chunks_exact_mut(8).enumerate() {
+        for (n, word) in data[LOADED_LEN..].as_chunks_mut::<8>().0.iter_mut().enumerate() {
             word.copy_from_slice(&(n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
         }
         std::fs::write(cluster.path("data"), &data).unwrap();

@@ -38,7 +38,7 @@ fn positions(cluster: &Cluster, osd: usize) -> Vec<(usize, u64)> {
     let (mut found, mut chunk) = (Vec::new(), vec![0; 256 * BLOCK]);
     for offset in (0..store.metadata().unwrap().len()).step_by(chunk.len()) {
         let len = store.read_at(&mut chunk, offset).unwrap();
-        for (at, content) in chunk[..len].chunks_exact(BLOCK).enumerate() {
+        for (at, content) in chunk[..len].as_chunks::<BLOCK>().0.iter().enumerate() {
             // Most of the store is empty.
             if content[..8] == [0; 8] {
                 continue;

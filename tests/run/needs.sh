@@ -298,7 +298,7 @@ provide() {
 get_nextest() {
   PATH=$PATH:$cache/nextest/bin
   # In the checkout, a mistake in cargo's configuration would look like a missing nextest.
-  (cd / && cargo nextest --version) &>/dev/null || cargo install --locked --root "$cache/nextest" cargo-nextest@0.9.143
+  (cd / && cargo nextest --version) &>/dev/null || cargo install --locked --root "$cache/nextest" cargo-nextest@0.9.155
 }
 
 # Runs a command, and passes a SIGTERM on to it. The shell waits for it, which would otherwise go on without the lock

@@ -30,17 +30,13 @@ pub(crate) fn hash_for_guest(password: &str) -> Result<Secret, String> {
     if !(1..=PASSWORD_LEN_MAX).contains(&password.len()) {
         return Err(format!("a password must have 1 to {PASSWORD_LEN_MAX} bytes"));
     }
-    sha512_crypt(password, &format!("{:016x}", cairn_net::random_u64())).map(Secret)
+    // Twelve bytes become the 16 characters that a salt may have.
+    sha512_crypt(password, &cairn_net::random_bytes::<12>()).map(Secret)
 }
 
-fn sha512_crypt(password: &str, salt: &str) -> Result<String, String> {
-    let hash = sha_crypt::sha512_crypt_b64(
-        password.as_bytes(),
-        salt.as_bytes(),
-        &sha_crypt::Sha512Params::default(),
-    );
-    hash.map(|hash| format!("$6${salt}${hash}"))
-        .map_err(|error| format!("cannot hash the password: {error:?}"))
+fn sha512_crypt(password: &str, salt: &[u8]) -> Result<String, String> {
+    let hash = sha_crypt::ShaCrypt::SHA512.hash_password_with_salt(password.as_bytes(), salt);
+    hash.map(|hash| hash.to_string()).map_err(|error| format!("cannot hash the password: {error}"))
 }
 
 /// Makes a key that signs web sessions.
@@ -72,7 +68,6 @@ pub fn hash_token(secret: &str) -> TokenHash {
 
 #[test]
 fn a_hash_for_a_guest_equals_that_of_openssl() {
-    let expected =
-        "$6$salt$egUxKNxDs8kPfh8iPMNcosMhb2eWah6d3R44JDm5Rj/j/XWR5E33QPd0YmHXoDHOIDR6kL5D3JcQcz0O8FHE00";
-    assert_eq!(sha512_crypt("secret", "salt").unwrap(), expected);
+    let expected = "$6$rounds=5000$................$s4PhasMEbRosyjTHnnRkGEDx0UsKyQs9bVr5s3vJaLPl4dzTUyni9ukaV96a9YSKIa52MvDE1N3vZ/Uqz4biw/";
+    assert_eq!(sha512_crypt("secret", &[0; 12]).unwrap(), expected);
 }

@@ -26,7 +26,7 @@ pub fn table(rows: &[(&str, String)]) -> String {
 /// A table with column names. Columns whose name begins with `>` are numbers and aligned to the right.
 pub fn columns<const N: usize>(names: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     // The table may be wider than the terminal, so that programs that read it get one line per row.
     table.set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(names.map(|name| name.trim_start_matches('>')));

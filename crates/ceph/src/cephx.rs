@@ -7,7 +7,6 @@ use aws_lc_rs::cipher::{
 };
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use bytes::Buf;
 use cairn_mon_api::ceph::Key;
 use cairn_types::EntityName;
 use cairn_wire::ceph::Writer;
@@ -60,7 +59,11 @@ pub(crate) fn decrypt(key: &Key, text: &[u8]) -> Result<Vec<u8>, Fault> {
 /// The number with which a client shows that it has a key.
 pub(crate) fn proof(key: &Key, server_challenge: u64, client_challenge: u64) -> u64 {
     let text = encrypt(key, |out| _ = out.u64(server_challenge).u64(client_challenge));
-    encode(|out| _ = out.bytes(&text)).chunks_exact(8).fold(0, |sum, mut word| sum ^ word.get_u64_le())
+    encode(|out| _ = out.bytes(&text))
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .fold(0, |sum, word| sum ^ u64::from_le_bytes(*word))
 }
 
 /// Writes a key with its type, and without the time of its creation.

@@ -114,7 +114,8 @@ impl BlockSet {
 
     /// Pairs these blocks with their data.
     pub fn unpack<'a>(&self, data: &'a Payload) -> impl Iterator<Item = (usize, Bytes)> + use<'a> {
-        let split = |data: &'a Bytes| data.chunks_exact(BLOCK_LEN).map(|block| data.slice_ref(block));
+        let split =
+            |data: &'a Bytes| data.as_chunks::<BLOCK_LEN>().0.iter().map(|block| data.slice_ref(block));
         self.iter().zip(data.segments().iter().map(Segment::data).flat_map(split))
     }
 

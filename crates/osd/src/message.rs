@@ -433,7 +433,7 @@ impl GroupMessage {
                 if let Some(change) = payload {
                     let version =
                         |entry: &LogEntry| (entry.kind == EntryKind::Modify).then_some(entry.version);
-                    let objects: SmallVec<[_; 2]> =
+                    let objects: SmallVec<_, 2> =
                         new.iter().map(|entry| (entry.object.clone(), version(entry))).collect();
                     // Later the change is logged, and a copy that cannot apply it must end.
                     object::check(change, pgid, &objects, RECORD_BYTES_MAX)
@@ -689,7 +689,7 @@ cairn_wire::kinds! {
     102 PeerWrite, version 1, oldest 1, "peer-write", sample PeerWrite { seq: 18, header: sample_write() };
     103 PeerDurable, version 1, oldest 1, "peer-durable", sample PeerDurable {
         seq: 19,
-        writes: smallvec::smallvec![Durable { pgid: sample_write().pgid, epoch: Epoch(9), version: sample_write().order.version }],
+        writes: [Durable { pgid: sample_write().pgid, epoch: Epoch(9), version: sample_write().order.version }].into(),
     };
     104 PeerCodedWrite, version 1, oldest 1, "peer-coded-write", sample PeerCodedWrite {
         write: PeerWrite { seq: 20, header: sample_write() },

@@ -49,7 +49,7 @@ pub enum StoreChange {
         payload: Blob,
         /// Objects that it changes, with the version to record; `None` if it removes the object. Of two, the
         /// first is a new clone of the second.
-        objects: SmallVec<[(ObjectKey, Option<Version>); 1]>,
+        objects: SmallVec<(ObjectKey, Option<Version>), 1>,
     },
     /// Store a piece of an object from another copy. The pieces of an object come in order and are stored
     /// beside its present state; the last one replaces that.
@@ -102,16 +102,16 @@ pub struct IndexChange {
 
 impl StoreChange {
     /// Objects that the change creates, modifies or removes.
-    pub fn changed(&self) -> SmallVec<[&ObjectKey; 1]> {
+    pub fn changed(&self) -> SmallVec<&ObjectKey, 1> {
         match self {
             StoreChange::Apply { objects, .. } => objects.iter().map(|(object, _)| object).collect(),
             // A piece that does not complete the object is stored beside it.
             StoreChange::Put { piece, .. } if piece.next.is_some() => SmallVec::new(),
             StoreChange::Discard(_) | StoreChange::Index(_) | StoreChange::SplitFrom(_) => SmallVec::new(),
-            StoreChange::Restore { object, clone, .. } => SmallVec::from_slice(&[object, clone]),
+            StoreChange::Restore { object, clone, .. } => SmallVec::from([object, clone]),
             StoreChange::Put { object, .. }
             | StoreChange::Remove(object)
-            | StoreChange::Relabel { object, .. } => SmallVec::from_iter([object]),
+            | StoreChange::Relabel { object, .. } => SmallVec::from([object]),
         }
     }
 }

@@ -79,7 +79,6 @@ pub struct ObjectChange {
 
 /// Outcome of executing an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::large_enum_variant, reason = "a box would cost each write an allocation")]
 pub enum Outcome {
     /// Nothing changed, and the answer need not be remembered.
     Answer(Bytes),
@@ -88,7 +87,7 @@ pub enum Outcome {
     Change {
         /// Changed versions of the operation's object. If two change, the first is a new clone that preserves
         /// the second, the head.
-        changes: SmallVec<[ObjectChange; 1]>,
+        changes: SmallVec<ObjectChange, 1>,
         /// Encoded change, opaque to the group.
         payload: Blob,
         /// Answer to the client.

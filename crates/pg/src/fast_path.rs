@@ -136,7 +136,7 @@ impl Pg {
     /// Logs the write that was just ordered. The caller sends it to all [`Pg::replicas`], and stores it with
     /// [`Pg::info`].
     pub fn log_fast_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
-        let mut waiting = SmallVec::from_elem(self.whoami, 1);
+        let mut waiting = SmallVec::from([self.whoami]);
         self.replicas().for_each(|osd| waiting.push(osd));
         self.await_copies(id, &entry.object, entry.version..=entry.version, waiting, entry.result.clone());
         self.append_fast_write(entry, OnDurable::Committed(entry.version))
@@ -163,7 +163,7 @@ impl Pg {
     #[inline(always)]
     fn append_fast_write(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
         self.log.append(entry.clone());
-        self.begin_transaction(SmallVec::from_buf([then]))
+        self.begin_transaction(SmallVec::from([then]))
     }
 
     /// As [`crate::Event::Persisted`], if the transaction is the oldest one and only a write.

@@ -174,7 +174,7 @@ struct LastReport {
 #[derive(Clone, Debug, Default)]
 struct After {
     interval: Epoch,
-    then: SmallVec<[OnDurable; 1]>,
+    then: SmallVec<OnDurable, 1>,
 }
 
 /// Action to take when a transaction is durable.
@@ -203,7 +203,7 @@ struct Draft {
     log: LogChange,
     requests: RequestsChange,
     missing: Vec<(ObjectKey, Option<MissingItem>)>,
-    then: SmallVec<[OnDurable; 1]>,
+    then: SmallVec<OnDurable, 1>,
 }
 
 impl Core for Pg {
@@ -454,7 +454,7 @@ impl Pg {
         let interval = self.interval();
         match self.after_persist.back_mut() {
             Some((_, last)) if last.interval == interval => last.then.push(then),
-            Some(_) => self.persist(Draft { then: SmallVec::from_iter([then]), ..Draft::default() }),
+            Some(_) => self.persist(Draft { then: SmallVec::from([then]), ..Draft::default() }),
             None => self.act(then),
         }
     }
@@ -491,7 +491,7 @@ impl Pg {
     }
 
     /// Brings the info up to date for a new transaction.
-    fn begin_transaction(&mut self, then: SmallVec<[OnDurable; 1]>) -> PersistToken {
+    fn begin_transaction(&mut self, then: SmallVec<OnDurable, 1>) -> PersistToken {
         self.info.last_update = self.log.head();
         self.info.log_tail = self.log.tail();
         self.info.tally = self.log.tally();
@@ -535,7 +535,7 @@ impl Pg {
 
     fn on_tick(&mut self) {
         let now = self.now;
-        let due: SmallVec<[Timer; 4]> =
+        let due: SmallVec<Timer, 4> =
             self.timers.extract_if(.., |_, at| *at <= now).map(|(timer, _)| timer).collect();
         due.into_iter().for_each(|timer| self.on_timer(timer));
         self.shorten_log();

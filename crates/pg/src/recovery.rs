@@ -481,7 +481,7 @@ impl Pg {
         let is_current = logged.map_or(need <= self.log.tail(), |version| version == need);
         let failed = Body::PullFailed { object: object.clone(), need };
         let mut draft =
-            Draft { then: SmallVec::from_iter([OnDurable::Send(to, failed.clone())]), ..Draft::default() };
+            Draft { then: SmallVec::from([OnDurable::Send(to, failed.clone())]), ..Draft::default() };
         if self.missing.get(&object).is_some_and(|item| item.have == need) {
             // This was the result of rolled-back changes. It must not count as present when they are applied
             // again.
@@ -601,7 +601,7 @@ impl Pg {
         self.recovery.tried.remove(&object);
         self.backfill.will_change(&object);
         let is_early = piece.next.is_none() && Canary::ReadBeforeDurable.is_on();
-        let draft = Draft { then: SmallVec::from_iter([then]), ..Draft::default() };
+        let draft = Draft { then: SmallVec::from([then]), ..Draft::default() };
         self.put(object.clone(), version, piece, draft);
         if is_early {
             self.recovered_here(&object);

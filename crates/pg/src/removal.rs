@@ -30,7 +30,7 @@ impl Pg {
     }
 
     /// Ends the recovery of an object that is being deleted. Returns the replicas that missed it.
-    pub(crate) fn end_recovery(&mut self, object: &ObjectKey) -> SmallVec<[OsdId; 4]> {
+    pub(crate) fn end_recovery(&mut self, object: &ObjectKey) -> SmallVec<OsdId, 4> {
         self.recovery.moving.remove(object);
         self.recovery.deltas.refused.remove(object);
         let peers = self.peering.peers.iter_mut();

@@ -36,9 +36,9 @@ struct InFlight {
     first: Version,
     last: Version,
     object: ObjectKey,
-    waiting: SmallVec<[OsdId; 4]>,
+    waiting: SmallVec<OsdId, 4>,
     /// Operations to be answered: the first arrival, and resends that came meanwhile.
-    ops: SmallVec<[OpId; 1]>,
+    ops: SmallVec<OpId, 1>,
     result: Bytes,
 }
 
@@ -107,7 +107,7 @@ impl Pg {
     pub(crate) fn submit(
         &mut self,
         op: &ClientOp,
-        kind: Option<(SmallVec<[ObjectChange; 1]>, Blob)>,
+        kind: Option<(SmallVec<ObjectChange, 1>, Blob)>,
         result: Bytes,
     ) {
         let ClientOp { id, request, answered_below, ref object, .. } = *op;
@@ -162,7 +162,7 @@ impl Pg {
         let trim_to = self.trim_point();
         let committed_to = self.info.committed_to;
 
-        let mut waiting = SmallVec::from_iter([self.whoami]);
+        let mut waiting = SmallVec::from([self.whoami]);
         // No backfill ends between a head and its new clone, which is the last before it.
         let changed = entries.first().map_or(object, |entry| &entry.object);
         for (osd, within) in self.peers_within(changed) {
@@ -192,14 +192,14 @@ impl Pg {
         id: OpId,
         object: &ObjectKey,
         entries: RangeInclusive<Version>,
-        mut waiting: SmallVec<[OsdId; 4]>,
+        mut waiting: SmallVec<OsdId, 4>,
         result: Bytes,
     ) {
         if Canary::AckWithOneReplicaNotDurable.is_on() && waiting.len() > 1 {
             waiting.pop();
         }
         self.ops.began_write(object);
-        let ((first, last), ops, object) = (entries.into_inner(), SmallVec::from_buf([id]), object.clone());
+        let ((first, last), ops, object) = (entries.into_inner(), SmallVec::from([id]), object.clone());
         self.replication.arrivals += 1;
         self.replication.in_flight.push_back(InFlight { first, last, object, waiting, ops, result });
     }
@@ -210,7 +210,7 @@ impl Pg {
     }
 
     /// Other copies, and whether each should have the object by now.
-    fn peers_within(&self, object: &ObjectKey) -> SmallVec<[(OsdId, bool); 4]> {
+    fn peers_within(&self, object: &ObjectKey) -> SmallVec<(OsdId, bool), 4> {
         let peers = self.peering.peers.iter();
         peers.map(|(osd, peer)| (*osd, peer.sent_through.covers(object))).collect()
     }
@@ -246,7 +246,7 @@ impl Pg {
 
         // All copies must confirm, even those that do not have the object yet. So of several entries the last
         // becomes durable last.
-        let mut waiting: SmallVec<[OsdId; 4]> = SmallVec::from_iter([self.whoami]);
+        let mut waiting: SmallVec<OsdId, 4> = SmallVec::from([self.whoami]);
         for (osd, within) in self.peers_within(&object) {
             waiting.push(osd);
             let entries = entries.clone();

@@ -64,7 +64,7 @@ impl Allocator {
         if bitmap.len() != CHUNK_WORDS * 8 || first >= self.used.len() {
             return false;
         }
-        for (word, bytes) in (first..).zip(bitmap.chunks_exact(8)) {
+        for (word, bytes) in (first..).zip(bitmap.as_chunks::<8>().0) {
             let mut value = 0_u64;
             for (shift, byte) in bytes.iter().enumerate() {
                 value |= u64::from(*byte) << (8 * shift);

@@ -17,7 +17,7 @@ pub struct FastWrite {
     /// See [`Edit::Write`].
     pub checksums: Option<Sums>,
     /// Attributes to set.
-    pub xattrs: [(&'static str, smallvec::SmallVec<[u8; 64]>); 2],
+    pub xattrs: [(&'static str, smallvec::SmallVec<u8, 64>); 2],
     pub journal: JournalChange,
 }
 

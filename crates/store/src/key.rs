@@ -9,7 +9,7 @@ use cairn_types::{ObjectId, PgId, PoolId, ShardId, SnapId};
 use smallvec::SmallVec;
 
 /// A key used only for lookups. The names of image objects are short enough to need no allocation.
-pub type KeyBuf = SmallVec<[u8; 128]>;
+pub type KeyBuf = SmallVec<u8, 128>;
 
 /// Length of a collection's key, in bytes.
 const PG_BYTES: usize = 13;
@@ -57,21 +57,21 @@ pub fn object_key(pg: PgId, object: &ObjectId) -> Bytes {
 pub fn object_key_buf(pg: PgId, object: &ObjectId) -> KeyBuf {
     let names = [&object.namespace, &object.key, &object.name];
     let mut key = KeyBuf::with_capacity(PG_BYTES + 4 + names.iter().map(|n| n.len() + 2).sum::<usize>() + 16);
-    key.extend_from_slice(&pg_key(pg));
-    key.extend_from_slice(&object.hash.reverse_bits().to_be_bytes());
+    key.extend_from_slice_copy(&pg_key(pg));
+    key.extend_from_slice_copy(&object.hash.reverse_bits().to_be_bytes());
     for name in names {
         // A part ends with 0, 1. A 0 within a part is encoded as 0, 255.
         let mut parts = name.as_bytes().split(|byte| *byte == 0);
-        key.extend_from_slice(parts.next().unwrap_or_default());
+        key.extend_from_slice_copy(parts.next().unwrap_or_default());
         for part in parts {
-            key.extend_from_slice(&[0, 0xff]);
-            key.extend_from_slice(part);
+            key.extend_from_slice_copy(&[0, 0xff]);
+            key.extend_from_slice_copy(part);
         }
-        key.extend_from_slice(&[0, 1]);
+        key.extend_from_slice_copy(&[0, 1]);
     }
-    key.extend_from_slice(&object.snap.0.to_be_bytes());
+    key.extend_from_slice_copy(&object.snap.0.to_be_bytes());
     // Usually the group's pool, but some objects are stored under another one.
-    key.extend_from_slice(&pool_bytes(object.pool));
+    key.extend_from_slice_copy(&pool_bytes(object.pool));
     key
 }
 

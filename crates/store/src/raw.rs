@@ -109,7 +109,11 @@ fn measure(
     let medium = device.blocking();
     let mut noise = AlignedBuf::new(LARGE_BYTES);
     let mut rng = SplitMix64::new(1);
-    noise.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&rng.next_u64().to_le_bytes()));
+    noise
+        .as_chunks_mut::<8>()
+        .0
+        .iter_mut()
+        .for_each(|word| word.copy_from_slice(&rng.next_u64().to_le_bytes()));
     for offset in scratch.area.clone().step_by(LARGE_BYTES) {
         if !is_wanted() {
             return Err(RawError::Stopped);

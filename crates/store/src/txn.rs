@@ -3,17 +3,17 @@
 use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS, SHARD_COPY_BYTES, SHARED_BLOCK_BYTES, XATTRS_BYTES_MAX};
 use bytes::Bytes;
 use cairn_types::{ObjectKey, PgId};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Checksums of consecutive blocks. Those of a small write need no allocation.
-pub type Sums = SmallVec<[u32; 4]>;
+pub type Sums = SmallVec<u32, 4>;
 
 /// Generous estimate of the index space for an object's name and fixed fields, or for a run of its blocks, in
 /// bytes.
 const INDEX_ENTRY_BYTES: u64 = 256;
 
 /// Edits of one object. Those of a small write need no allocation.
-pub type Edits = SmallVec<[Edit; 2]>;
+pub type Edits = SmallVec<Edit, 2>;
 
 /// One change within a [`Transaction`]. Objects live in collections, one per placement group.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ pub enum Op {
 impl Op {
     /// A single edit of an object.
     pub fn edit(pg: PgId, object: ObjectKey, edit: Edit) -> Op {
-        Op::Object(pg, object, smallvec![edit])
+        Op::Object(pg, object, [edit].into())
     }
 
     /// Its edits; none if it is about a collection.
@@ -157,7 +157,7 @@ pub struct JournalChange {
     /// Number of the first of `entries`.
     pub at: u64,
     /// Entries to add, or to put in the place of others.
-    pub entries: SmallVec<[Bytes; 1]>,
+    pub entries: SmallVec<Bytes, 1>,
 }
 
 impl JournalChange {

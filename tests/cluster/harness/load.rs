@@ -36,7 +36,7 @@ fn fill(block: usize, times: u32, into: &mut [u8]) {
     }
     // splitmix64, with a seed that is different for each block and each number of writes.
     let mut state = (block as u64) << 32 | u64::from(times);
-    for word in into.chunks_exact_mut(8) {
+    for word in into.as_chunks_mut::<8>().0.iter_mut() {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -18,7 +18,6 @@ const REPLY_ERROR: u32 = 1 << 31;
 const COMMAND_READ: u16 = 0;
 const COMMAND_WRITE: u16 = 1;
 const COMMAND_FLUSH: u16 = 3;
-const COMMAND_TRIM: u16 = 4;
 
 /// A request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +25,6 @@ pub enum Command<'a> {
     Read { offset: u64, len: u32 },
     Write { offset: u64, data: &'a [u8] },
     Flush,
-    Trim { offset: u64, len: u32 },
 }
 
 /// A connection to a server.
@@ -72,7 +70,6 @@ impl Nbd {
         let (kind, offset, len, data) = match command {
             Command::Read { offset, len } => (COMMAND_READ, offset, len, &[][..]),
             Command::Write { offset, data } => (COMMAND_WRITE, offset, data.len() as u32, data),
-            Command::Trim { offset, len } => (COMMAND_TRIM, offset, len, &[][..]),
             Command::Flush => (COMMAND_FLUSH, 0, 0, &[][..]),
         };
         let mut bytes = Vec::with_capacity(28 + data.len());

@@ -120,9 +120,8 @@ impl<A: AdminIo> Subject<'_, A> {
         first_boot::follow_return(&snapshot.record.vm, &mut hardware, incarnation);
         self.check_images(&hardware).await?;
         super::unclaimed::spare(self.admin, self.whole.hardware.images()).await;
-        let held = self
-            .set_hold(Some(Hold::Rollback(snap.clone())).filter(|_| !Canary::RollBackUnheld.is_on()))
-            .await?;
+        let held =
+            self.set_hold((!Canary::RollBackUnheld.is_on()).then(|| Hold::Rollback(snap.clone()))).await?;
         let rolled_back = self.admin.interruptible(async {
             for part in &parts {
                 let progress = progress::bar(&format!("rolling back {part}"), "objects");

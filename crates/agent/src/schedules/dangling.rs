@@ -36,7 +36,7 @@ struct Checker {
 /// Checks from time to time, while this mgr is the active one.
 pub async fn check(options: ClientOptions, is_active: watch::Receiver<bool>) {
     let mut kept: Option<Checker> = None;
-    for round in 0.. {
+    for round in 0..=u64::MAX {
         tokio::time::sleep(ROUND).await;
         let known = kept.take();
         if !*is_active.borrow() {

@@ -70,7 +70,11 @@ impl Content {
     /// with fio.
     pub fn new(rng: &mut SplitMix64) -> Self {
         let mut content = AlignedBuf::new(2 * OBJECT_BYTES as usize);
-        content.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&rng.next_u64().to_le_bytes()));
+        content
+            .as_chunks_mut::<8>()
+            .0
+            .iter_mut()
+            .for_each(|word| word.copy_from_slice(&rng.next_u64().to_le_bytes()));
         Content(Bytes::from_owner(content))
     }
 

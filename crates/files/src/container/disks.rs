@@ -113,12 +113,12 @@ impl Tables<'_> {
         const LEN_MIN: u64 = 8 << 20;
         let regions = self.read(192 << 10, 64 << 10)?;
         let region = |guid| {
-            let entry = regions[16..].chunks_exact(32).find(|entry| entry.starts_with(guid))?;
+            let entry = regions[16..].as_chunks::<32>().0.iter().find(|entry| entry.starts_with(guid))?;
             Some((little(&entry[16..24]), little(&entry[24..28])))
         };
         let (table, metadata) = (region(GUIDS[0])?, region(GUIDS[1])?);
         let items = self.read(metadata.0, 64 << 10)?;
-        let item = items[32..].chunks_exact(32).find(|item| item.starts_with(GUIDS[2]))?;
+        let item = items[32..].as_chunks::<32>().0.iter().find(|item| item.starts_with(GUIDS[2]))?;
         let block = little(&self.read(metadata.0 + little(&item[16..20]), 4)?);
         let last = self.read(table.0, table.1)?.chunks(8).map(|entry| little(entry) >> 20 << 20).max()?;
         let blocks_end = if last == 0 { 0 } else { last.checked_add(block)? };

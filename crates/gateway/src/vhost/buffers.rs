@@ -12,7 +12,7 @@ pub struct BadBuffer;
 #[derive(Default)]
 pub struct Buffers {
     /// Addresses and lengths. None is empty.
-    parts: SmallVec<[(u64, usize); 2]>,
+    parts: SmallVec<(u64, usize), 2>,
     /// Number of parts that are used up.
     used: usize,
 }

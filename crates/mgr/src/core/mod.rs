@@ -432,7 +432,7 @@ impl Core for Mgr {
             }
             Event::Overview(overview) => {
                 // It may come late, when this mgr is no longer active.
-                self.overview = Some(overview).filter(|_| self.is_active());
+                self.overview = self.is_active().then_some(overview);
                 self.answered_at = now.steady;
                 Ok(())
             }

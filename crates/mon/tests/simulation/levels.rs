@@ -6,8 +6,8 @@
 use super::{count_of_commands, make_pool, once, seeds};
 use crate::harness::{Client, Habit, MS, Weather, World, addr};
 use cairn_mon::Canary;
-use cairn_mon_api::users::UserCommand;
-use cairn_mon_api::{Answer, Call, ClusterCommand, DaemonNews, Query, Reading, Request};
+use cairn_mon_api::firewall::{Direction, Rule, TagPatch, Verdict};
+use cairn_mon_api::{Answer, Call, ClusterCommand, DaemonNews, Query, Reading, Request, VmCommand};
 use cairn_paxos::MonId;
 use cairn_types::{Level, Levels};
 use cairn_wire::ErrorCode;
@@ -20,8 +20,8 @@ fn ids() -> [MonId; 3] {
 }
 
 /// A cluster of the last release, whose monitors have these levels.
-fn begin(seed: u64, levels: [u8; 3], canary: Option<Canary>) -> World {
-    Canary::set(canary);
+fn begin(seed: u64, levels: [u8; 3]) -> World {
+    Canary::set(None);
     let mut world = World::of_releases(seed, Level::RELEASED, levels.map(Level));
     assert!(world.run_until_true(5_000, |world| world.leader().is_some()), "seed {seed}: no first leader");
     world
@@ -37,9 +37,18 @@ fn replace(world: &mut World, id: MonId, level: Level) {
     world.start(id);
 }
 
-/// A request that only the newest level has.
+/// A request whose result only the newest level can store.
 fn new_feature(world: &mut World, at: MonId, tid: u64) -> u64 {
-    let request = Request::User(UserCommand::CreateGroup((format!("g{tid}"), Vec::new())));
+    let rule = Rule {
+        verdict: Verdict::Allow,
+        direction: Direction::In,
+        protocol: None,
+        ports: Vec::new(),
+        network: None,
+        comment: String::new(),
+    };
+    let patch = TagPatch { tag: format!("t{tid}"), before: Vec::new(), after: vec![rule] };
+    let request = Request::Vm(VmCommand::TagRules(patch.into()));
     world.call(at, Call::Change { once: once(tid, 0), request })
 }
 
@@ -58,8 +67,9 @@ fn fault(world: &mut World) {
 
 /// Runs one seed, and returns the first failure.
 fn upgrade(seed: u64, canary: Option<Canary>) -> Result<(), String> {
-    let mut world = begin(seed, [3, 3, 3], canary);
+    let mut world = begin(seed, [3, 3, 3]);
     assert!(matches!(world.ask(MonId(0), once(1, 0), make_pool()), Answer::Done { .. }));
+    Canary::set(canary);
     world.clients = (1..=2).map(|n| Client::new(n, 60, Habit::SameId)).collect();
     (0..2).for_each(|n| world.wake_client(n, 1));
     world.weather = Weather {
@@ -157,7 +167,7 @@ fn lead_at(world: &mut World, level: Level) -> MonId {
 
 #[test]
 fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
-    let mut world = begin(1, [4, 4, 4], None);
+    let mut world = begin(1, [4, 4, 4]);
     world.news(MonId(0), DaemonNews::MgrBeacon { name: "a".to_owned(), addr: addr(6000) });
     world.run_ms(100);
     let tag = new_feature(&mut world, MonId(1), 2);
@@ -180,7 +190,7 @@ fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
 
 #[test]
 fn the_level_does_not_rise_above_a_daemon_but_above_a_client() {
-    let mut world = begin(1, [4, 4, 3], None);
+    let mut world = begin(1, [4, 4, 3]);
     let leader = lead_at(&mut world, Level::NEWEST);
     world.connect(leader, "client.hypervisor", Level::RELEASED);
     world.connect(MonId(1 - leader.0), "osd.7", Level::RELEASED);
@@ -196,7 +206,7 @@ fn the_level_does_not_rise_above_a_daemon_but_above_a_client() {
 
 #[test]
 fn a_call_that_the_leader_cannot_read_gets_an_error() {
-    let mut world = begin(1, [4, 3, 3], None);
+    let mut world = begin(1, [4, 3, 3]);
     lead_at(&mut world, Level::RELEASED);
     let tag = new_feature(&mut world, MonId(0), 1);
     let (code, why) = refusal(&mut world, tag);

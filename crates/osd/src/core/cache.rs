@@ -19,7 +19,7 @@ struct Entry {
 }
 
 /// The entries of a group by the hash of their objects, which is almost always unique.
-type Entries = BTreeMap<u32, SmallVec<[Entry; 1]>>;
+type Entries = BTreeMap<u32, SmallVec<Entry, 1>>;
 
 /// Cached object states. They are evicted in order of age, with a second chance for those in use.
 #[derive(Clone, Debug, Default)]

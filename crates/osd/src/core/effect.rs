@@ -25,7 +25,7 @@ pub enum Query {
         /// Object to read.
         object: ObjectKey,
         /// Parts of the object that the execution lacks.
-        needed: SmallVec<[ReadNeeded; 2]>,
+        needed: SmallVec<ReadNeeded, 2>,
     },
     /// A piece of an object, packed for another copy, with the object's version. The object does not change
     /// meanwhile.

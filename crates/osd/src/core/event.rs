@@ -151,7 +151,7 @@ pub enum MonitorAnswer {
 #[derive(Clone, Debug)]
 pub enum QueryAnswer {
     /// To [`super::Query::Reads`]: one result for each read, in their order.
-    Reads(SmallVec<[ReadResult; 2]>),
+    Reads(SmallVec<ReadResult, 2>),
     /// To [`super::Query::Object`] and [`super::Query::Delta`]: the stored version of the object, and the piece;
     /// `None` if the object is absent or damaged.
     Object(Option<(Version, Piece)>),

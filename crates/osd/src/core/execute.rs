@@ -19,7 +19,7 @@ use cairn_pg::{
 use cairn_types::{ObjectId, PgId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, Payload};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Limit of objects in one listing. The caller continues after the last one.
 const LISTED_MAX: u32 = OMAP_ENTRIES_MAX;
@@ -34,7 +34,7 @@ pub(super) enum Asked {
     FastRead { op: OpId, offset: u64, len: u64, size: u64, version: Version, user_version: u64 },
     /// Data that an execution needs. `missing` has the first missing version at or after each snapshot whose version
     /// is looked for.
-    Reads { op: OpId, needed: SmallVec<[ReadNeeded; 2]>, missing: Vec<(SnapId, ObjectKey)> },
+    Reads { op: OpId, needed: SmallVec<ReadNeeded, 2>, missing: Vec<(SnapId, ObjectKey)> },
     /// Objects for a client, at most `max`.
     Listing { op: OpId, max: usize, missing: Vec<ObjectKey> },
     /// An object for another copy.
@@ -176,7 +176,7 @@ impl Osd {
                     self.sync_watches(pgid, &object, &state);
                     self.executed_without_change(id, ErrorCode::OK, Vec::new());
                 }
-                None => self.need(id, smallvec![ReadNeeded::Attrs]),
+                None => self.need(id, [ReadNeeded::Attrs].into()),
             };
         }
         if is_trim(op) {
@@ -286,7 +286,7 @@ impl Osd {
         };
         let blocks = Footprint::merged_blocks(change, op.view.state().map_or(0, ObjectState::size));
         let unknown = blocks.into_iter().filter(|offset| !op.view.is_intact(*offset));
-        let needed: SmallVec<_> = unknown.map(|offset| ReadNeeded::Intact { offset }).collect();
+        let needed: SmallVec<_, _> = unknown.map(|offset| ReadNeeded::Intact { offset }).collect();
         let checks = !needed.is_empty();
         if checks {
             self.need(id, needed);
@@ -333,7 +333,7 @@ impl Osd {
     }
 
     /// Reads the missing data that an execution needs.
-    pub(super) fn need(&mut self, id: OpId, needed: SmallVec<[ReadNeeded; 2]>) {
+    pub(super) fn need(&mut self, id: OpId, needed: SmallVec<ReadNeeded, 2>) {
         let Some(op) = self.ops.get(&id) else { return };
         if op.view.is_unreadable {
             // The store would give the same answer. The group recovers the object if it can.
@@ -371,7 +371,7 @@ impl Osd {
         match self.store_waits.answered(token) {
             Some(Asked::FastRead { op, offset, len, user_version, .. })
                 if self.end_fast_read(op, (offset, len), user_version, &read).is_some() => {}
-            asked => self.take_answer(asked, QueryAnswer::Reads(smallvec![ReadResult::Data(read)])),
+            asked => self.take_answer(asked, QueryAnswer::Reads([ReadResult::Data(read)].into())),
         }
         self.settle();
     }
@@ -446,7 +446,7 @@ impl Osd {
         id: OpId,
         needed: &[ReadNeeded],
         missing: &[(SnapId, ObjectKey)],
-        results: SmallVec<[ReadResult; 2]>,
+        results: SmallVec<ReadResult, 2>,
     ) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let had_state = op.view.state().is_some();

@@ -69,7 +69,7 @@ pub(super) struct HostedPg {
     /// The newest changes, which count as part of `unstable`. Most are durable before they would move there.
     newest: VecDeque<(PersistToken, ObjectKey)>,
     /// Executions that wait for an object to become stable.
-    waiting: BTreeMap<ObjectKey, SmallVec<[OpId; 2]>>,
+    waiting: BTreeMap<ObjectKey, SmallVec<OpId, 2>>,
 }
 
 impl HostedPg {
@@ -148,7 +148,7 @@ impl HostedPg {
     /// Marks the objects of transactions up to `token` as stable, since these are durable. Returns the
     /// executions that may now query the store.
     #[inline(always)]
-    pub fn persisted(&mut self, token: PersistToken) -> SmallVec<[OpId; 2]> {
+    pub fn persisted(&mut self, token: PersistToken) -> SmallVec<OpId, 2> {
         self.backlog.pending.take_if(|last| *last <= token);
         let (mut ready, is_durable) =
             (SmallVec::new(), |(first, _): &mut (PersistToken, ObjectKey)| *first <= token);

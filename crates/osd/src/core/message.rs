@@ -43,7 +43,7 @@ pub struct Durable {
 }
 
 /// The replies in one message. Most have few.
-pub type Durables = smallvec::SmallVec<[Durable; 4]>;
+pub type Durables = smallvec::SmallVec<Durable, 4>;
 
 impl Durable {
     /// Most of them in one message.

@@ -50,7 +50,7 @@ impl Reserver {
     }
 
     /// The groups that hold a slot with at most this priority.
-    pub fn held_up_to(&self, what: Reservation, most: SlotPriority) -> smallvec::SmallVec<[PgId; 4]> {
+    pub fn held_up_to(&self, what: Reservation, most: SlotPriority) -> smallvec::SmallVec<PgId, 4> {
         let held = self.slots.get(&what).into_iter().flat_map(|slots| &slots.held);
         held.filter(|(_, own)| **own <= most).map(|(pgid, _)| *pgid).collect()
     }

@@ -20,7 +20,6 @@ use cairn_pg::{
 use cairn_types::{EntityAddr, EntityName, KeyHash, OsdFlag, OsdMap, PgId, Pool, SnapId, SnapRanges};
 use cairn_wire::op::{OpFlags, OpKind, OpRequest};
 use cairn_wire::{ErrorCode, Payload};
-use smallvec::smallvec;
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -295,7 +294,7 @@ impl Osd {
             // The group recovers it if the log has its version, and otherwise the next scrub does.
             group.backlog.retry(clone.snap, UNREADABLE_RETRY_MS);
         }
-        let Some(state) = op.view.state() else { return self.need(id, smallvec![ReadNeeded::Attrs]) };
+        let Some(state) = op.view.state() else { return self.need(id, [ReadNeeded::Attrs].into()) };
         let removed = map.pools.get(&op.pgid.pool).map(|pool| self.removed_snaps(pool));
         let is_removed = |snap: &SnapId| removed.as_ref().is_some_and(|removed| removed.contains(*snap));
         if !state.exists() || !state.snaps().iter().all(is_removed) {
@@ -311,7 +310,7 @@ impl Osd {
             note: cairn_pg::EntryNote::None,
         };
         let result = Remembered::default().encode();
-        self.executed(id, Outcome::Change { changes: smallvec![change], payload: removal(), result });
+        self.executed(id, Outcome::Change { changes: [change].into(), payload: removal(), result });
     }
 
     /// Handles the end of the check of a clone. `is_done`: it was carried out.

@@ -169,7 +169,7 @@ impl Osd {
         let Some(object) = reversion.base.clone() else {
             return self.finish_revert(&reversion, Ok(ObjectState::absent()));
         };
-        let query = Query::Reads { object, needed: smallvec::smallvec![ReadNeeded::Attrs] };
+        let query = Query::Reads { object, needed: [ReadNeeded::Attrs].into() };
         self.ask(pgid, query, Asked::Revert(reversion));
     }
 

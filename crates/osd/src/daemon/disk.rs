@@ -10,7 +10,6 @@ use cairn_store::device::Waker;
 use cairn_store::{Change, LocalStore, ReadData, ReadError, ReadRequest, Store, StoreError, Transaction};
 use cairn_types::{Level, PgId};
 use parking_lot::Mutex;
-use smallvec::smallvec;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -162,9 +161,8 @@ impl Disk {
                 }
                 cairn_store::Event::Read { token, result } => {
                     self.unanswered -= 1;
-                    let answer = QueryAnswer::Reads(smallvec![
-                        read_result(result).map_err(|error| last_words(&error))?
-                    ]);
+                    let answer =
+                        QueryAnswer::Reads([read_result(result).map_err(|error| last_words(&error))?].into());
                     events.push_back(Event::Queried { token: QueryToken(token), answer });
                 }
             }

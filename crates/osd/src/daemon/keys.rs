@@ -59,7 +59,7 @@ impl Sealer {
     }
 
     pub async fn run(sealer: Option<Self>, mon: MonClient) -> Infallible {
-        let Some(mut sealer) = sealer else { return std::future::pending().await };
+        let Some(mut sealer) = sealer else { std::future::pending().await };
         let mut logged = None;
         loop {
             let stepped = sealer.step(&mon).await.map_err(|error| error.to_string());

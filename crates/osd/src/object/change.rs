@@ -259,7 +259,7 @@ pub(crate) fn whole_block_sums(offset: u64, segment: &Segment) -> Option<Sums> {
     let block = BLOCK_LEN as u64;
     let is_whole = offset.is_multiple_of(block) && segment.data().len().is_multiple_of(BLOCK_LEN);
     let mut sums = (is_whole && segment.phase() == 0).then(|| segment.sums())?;
-    Some(if sums.len() == 1 { Sums::from_buf_and_len([sums.next()?, 0, 0, 0], 1) } else { sums.collect() })
+    Some(if sums.len() == 1 { Sums::from([sums.next()?]) } else { sums.collect() })
 }
 
 /// Byte string as a slice of `all`, without a copy.

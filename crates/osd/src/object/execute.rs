@@ -14,7 +14,7 @@ use cairn_store::limits::XATTRS_BYTES_MAX;
 use cairn_types::{ObjectId, ObjectKey, SnapId};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpOutput, OpRequest, OpResult, WatchAction, Watcher};
 use cairn_wire::{ErrorCode, PAYLOAD_LEN_MAX, Payload, SEGMENTS_MAX, Segment};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub fn execute(
         if view.is_unreadable {
             return failed(ErrorCode::IO, view);
         }
-        return Executed::ReadsNeeded(smallvec![view.need_state()]);
+        return Executed::ReadsNeeded([view.need_state()].into());
     };
     if !writes && !state.exists && !matches!(request.ops[0].kind, OpKind::Diff { .. }) {
         let results = vec![OpResult { code: ErrorCode::NOENT, output: OpOutput::None }];
@@ -146,7 +146,7 @@ fn preserving(
     }
     // A writer with older snapshots may have created the object anew since it was preserved.
     let Some(known) = view.version(newest) else {
-        return Err(Executed::ReadsNeeded(smallvec![ReadNeeded::Version { snap: newest }]));
+        return Err(Executed::ReadsNeeded([ReadNeeded::Version { snap: newest }].into()));
     };
     if known.at != SnapId::HEAD {
         return Ok(None);
@@ -569,7 +569,7 @@ impl Run<'_> {
         let key = |snap| ObjectKey::new(ObjectId { snap, ..request.object.clone() });
         let cloned = clone.map(|clone| (key(clone), Some(Version::ZERO)));
         let object = (key(request.object.snap), (!deletes).then_some(Version::ZERO));
-        let objects: SmallVec<[_; 2]> = cloned.into_iter().chain([object]).collect();
+        let objects: SmallVec<_, 2> = cloned.into_iter().chain([object]).collect();
         if let Err(bad) = check(&change, request.pg, &objects, stamp.record_bytes_max) {
             debug_assert!(matches!(bad, BadChange::TooLarge { .. }), "{bad}: {request:?}");
             let code = match bad {

@@ -68,7 +68,7 @@ impl Footprint {
     }
 
     /// Offsets of the blocks whose old content a store must read to apply a change to an object of this size.
-    pub fn merged_blocks(change: &Blob, mut size: u64) -> SmallVec<[u64; 2]> {
+    pub fn merged_blocks(change: &Blob, mut size: u64) -> SmallVec<u64, 2> {
         let (mut blocks, mut old_len) = (SmallVec::new(), size);
         let mut note = |edit: DataEdit| {
             // Behind its end, an object has zeros already.

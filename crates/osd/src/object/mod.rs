@@ -132,7 +132,7 @@ pub enum WatchChange {
 #[allow(clippy::large_enum_variant, reason = "the commonest outcome; a box would be an allocation per write")]
 pub enum Executed {
     /// More data is needed. Add it to the view and execute the request again from the start.
-    ReadsNeeded(SmallVec<[ReadNeeded; 2]>),
+    ReadsNeeded(SmallVec<ReadNeeded, 2>),
     /// The request names too few snapshots: nothing tells for which of the older ones the object has to be
     /// preserved.
     SnapsNeeded,

@@ -6,7 +6,7 @@ use super::view::{Changes, KnownVersion, ReadNeeded, View};
 use cairn_types::{SnapId, subtract};
 use cairn_wire::BLOCK_LEN;
 use cairn_wire::op::{ObjectVersion, SnapSet};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Limit of comparisons in one query, during which the store serves nobody else.
 const COMPARISONS_MAX: usize = 8;
@@ -16,7 +16,7 @@ const RANGES_MAX: usize = 1 << 17;
 /// Progress of a listing.
 pub enum SnapListing {
     /// Add this to the view, and ask again.
-    Needs(SmallVec<[ReadNeeded; 2]>),
+    Needs(SmallVec<ReadNeeded, 2>),
     Done(SnapSet),
 }
 
@@ -25,13 +25,13 @@ pub fn list_snaps(view: &View, is_removed: impl Fn(SnapId) -> bool) -> SnapListi
     let (known, changes) = view.history();
     let last = known.last().map_or(SnapId(0), |version| version.at);
     if last < SnapId::HEAD {
-        return SnapListing::Needs(smallvec![ReadNeeded::Version { snap: SnapId(last.0 + 1) }]);
+        return SnapListing::Needs([ReadNeeded::Version { snap: SnapId(last.0 + 1) }].into());
     }
     let known = &known[..known.partition_point(|version| version.state.exists())];
     let pairs = known.windows(2).skip(changes.len()).take(COMPARISONS_MAX);
     let compare =
         |pair: &[KnownVersion]| ReadNeeded::Changes { from: Some(pair[0].at), to: Some(pair[1].at) };
-    let mut needed: SmallVec<_> = pairs.map(compare).collect();
+    let mut needed: SmallVec<_, _> = pairs.map(compare).collect();
     if needed.is_empty() {
         let tails = known.windows(2).filter_map(|pair| Some((pair, tail(&pair[0], &pair[1])?)));
         for (pair, (offset, len)) in tails.skip(view.samples().len() / 2).take(COMPARISONS_MAX) {

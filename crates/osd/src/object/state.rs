@@ -83,9 +83,9 @@ impl Info {
     pub(super) const ENCODED_LEN: usize = 41;
 
     #[inline(always)]
-    pub(crate) fn encode_with(&self, coded: Option<&Coded>) -> smallvec::SmallVec<[u8; 64]> {
+    pub(crate) fn encode_with(&self, coded: Option<&Coded>) -> smallvec::SmallVec<u8, 64> {
         match coded {
-            None => smallvec::SmallVec::from_slice(&self.to_array()),
+            None => smallvec::SmallVec::from(self.to_array()),
             Some(coded) => self.encode_coded(coded).into(),
         }
     }

@@ -69,7 +69,7 @@ pub struct Work<'v> {
     pub watchers_changed: bool,
     pub info_changed: bool,
     pub effort: Effort,
-    needed: SmallVec<[ReadNeeded; 2]>,
+    needed: SmallVec<ReadNeeded, 2>,
     /// Omap keys that must be read.
     wanted: BTreeSet<Bytes>,
 }
@@ -95,7 +95,7 @@ impl<'v> Work<'v> {
     }
 
     /// Data that must be read before the request can continue.
-    pub fn into_reads_needed(mut self) -> SmallVec<[ReadNeeded; 2]> {
+    pub fn into_reads_needed(mut self) -> SmallVec<ReadNeeded, 2> {
         if !self.wanted.is_empty() {
             self.needed.push(ReadNeeded::OmapKeys(self.wanted.into_iter().collect()));
         }
@@ -504,7 +504,7 @@ impl<'v> Work<'v> {
                 && !self.omap.contains_key(**key)
                 && self.view.omap(key).is_none()
         };
-        let keys: SmallVec<[&[u8]; 8]> = keys.iter().filter(unknown).copied().collect();
+        let keys: SmallVec<&[u8], 8> = keys.iter().filter(unknown).copied().collect();
         if keys.is_empty() { Ok(()) } else { self.omap_fault(&keys) }
     }
 

@@ -34,7 +34,7 @@ pub struct Answering {
 
 #[derive(Clone, Debug)]
 enum State {
-    Reads { object: ObjectKey, needed: SmallVec<[ReadNeeded; 2]> },
+    Reads { object: ObjectKey, needed: SmallVec<ReadNeeded, 2> },
     Object(Packing),
     Bases { object: ObjectKey, bases: Vec<Base>, reads_data: bool },
     Clones { search: CloneSearch, removed: SnapRanges },
@@ -92,7 +92,7 @@ pub struct Reading {
 #[derive(Debug)]
 enum Continuation {
     /// Answers so far; `None` stands for the next read.
-    Reads(SmallVec<[Option<ReadResult>; 2]>),
+    Reads(SmallVec<Option<ReadResult>, 2>),
     Object(PgId, Packing),
     Bases(ObjectKey),
     Scrub(Scrubbing),
@@ -212,7 +212,7 @@ fn answer_reads<D: Device>(
     needed: &[ReadNeeded],
 ) -> Result<Step, StoreError> {
     let mut reads = Vec::new();
-    let mut answers: SmallVec<[Option<ReadResult>; 2]> = SmallVec::new();
+    let mut answers: SmallVec<Option<ReadResult>, 2> = SmallVec::new();
     for need in needed {
         let answer = match need {
             ReadNeeded::Data { offset, len } => {

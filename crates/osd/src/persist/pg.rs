@@ -76,10 +76,10 @@ fn request_keys(versions: &[Version]) -> Vec<Bytes> {
 }
 
 /// Encoded info and log entries, in one allocation.
-fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<[Bytes; 1]>) {
+fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<Bytes, 1>) {
     let mut bytes = Vec::with_capacity((entries.len() + 1) * 224);
     form::encode_into(info, &mut bytes);
-    let mut ends: SmallVec<[usize; 4]> = SmallVec::from_slice(&[bytes.len()]);
+    let mut ends: SmallVec<usize, 4> = SmallVec::from([bytes.len()]);
     for entry in entries {
         form::encode_into(entry, &mut bytes);
         ends.push(bytes.len());
@@ -93,7 +93,7 @@ fn flat_journal_values(
     info: &PgInfo,
     entry: &LogEntry,
     arena: &mut Arena<8192>,
-) -> Option<(Bytes, SmallVec<[Bytes; 1]>)> {
+) -> Option<(Bytes, SmallVec<Bytes, 1>)> {
     const LEN: usize = 512;
     let mut bytes = [0; LEN];
     let mut rest = &mut bytes[..];
@@ -227,7 +227,7 @@ impl PgWriter {
             data: data.into_data(),
             xattrs: [
                 (INFO_XATTR, info.encode_with(coded.as_deref())),
-                (VERSION_XATTR, SmallVec::from_slice(&version_array(entry.version))),
+                (VERSION_XATTR, SmallVec::from(version_array(entry.version))),
             ],
             journal: JournalChange { header, first: self.first, end: self.end(), at, entries },
         }

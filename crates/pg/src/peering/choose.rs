@@ -127,8 +127,8 @@ fn members(
 ///
 /// [`choose`] must have the same result in this case. Otherwise a group whose up set is too small would
 /// switch between the two acting sets forever.
-fn settled(map: &PgMap) -> SmallVec<[OsdId; 8]> {
-    let mut acting: SmallVec<[OsdId; 8]> = map.up_primary.into_iter().collect();
+fn settled(map: &PgMap) -> SmallVec<OsdId, 8> {
+    let mut acting: SmallVec<OsdId, 8> = map.up_primary.into_iter().collect();
     for osd in &map.up {
         if !acting.contains(osd) {
             acting.push(*osd);

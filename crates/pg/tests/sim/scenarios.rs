@@ -50,7 +50,7 @@ fn done(world: &mut World, object: usize, action: Action) -> Vec<u64> {
         world.state()
     );
     let answer = world.answer(request).expect("answered");
-    answer.chunks_exact(8).map(|v| u64::from_be_bytes(v.try_into().expect("eight bytes"))).collect()
+    answer.as_chunks::<8>().0.iter().map(|v| u64::from_be_bytes(*v)).collect()
 }
 
 fn becomes_clean(world: &mut World) {
@@ -741,9 +741,7 @@ fn seen_and_made_again(canary: Option<Canary>) -> (Vec<u64>, Vec<u64>) {
     world.rot(behind, 0);
     power_fails_until_they_agree(&mut world);
     becomes_clean(&mut world);
-    let values = |bytes: Bytes| {
-        bytes.chunks_exact(8).map(|v| u64::from_be_bytes(v.try_into().expect("eight"))).collect()
-    };
+    let values = |bytes: Bytes| bytes.as_chunks::<8>().0.iter().map(|v| u64::from_be_bytes(*v)).collect();
     (world.answer(read).map(values).expect("answered"), done(&mut world, 0, Action::Read))
 }
 

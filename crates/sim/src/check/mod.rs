@@ -214,7 +214,7 @@ impl Checks {
         if let Some((newest, before)) = self.maps.last_key_value()
             && *newest < map.epoch
         {
-            placement::check(Some(before).filter(|_| newest.next() == map.epoch), map)?;
+            placement::check((newest.next() == map.epoch).then_some(before), map)?;
             for (&osd, old, new) in before.osds.changes(&map.osds) {
                 let (was_up, is_up) = (old.is_some_and(|info| info.up), new.is_some_and(|info| info.up));
                 if was_up != is_up {

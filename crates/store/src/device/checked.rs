@@ -26,9 +26,11 @@
 //! Block 0 is written in place, and its meaningful content is in its first sector. It is held back until the
 //! head, with the new checksum beside the old one, is durable. After a power cut it matches one of the two.
 
+mod backend;
 mod load;
 mod mirror;
 
+pub use backend::Backend;
 pub(crate) use mirror::Mirroring;
 
 use mirror::Copies;
@@ -60,7 +62,7 @@ const VERSION: u32 = 1;
 /// Meaningful bytes of the head; all are in its first sector.
 const HEAD_BYTES: usize = 36;
 
-/// A checksummed region of a device. Implements [`redb::StorageBackend`].
+/// A checksummed region of a device. [`Backend`] gives it to the index library.
 #[derive(Debug)]
 pub struct CheckedRegion {
     device: Arc<dyn BlockingDevice>,
@@ -222,7 +224,9 @@ impl CheckedRegion {
             let at = ((block - first) * BLOCK) as usize;
             out[at..at + BLOCK as usize].copy_from_slice(&bytes);
         }
-        for (block, (bytes, expected)) in (first..).zip(out.chunks_exact_mut(BLOCK as usize).zip(expected)) {
+        for (block, (bytes, expected)) in
+            (first..).zip(out.as_chunks_mut::<{ BLOCK as usize }>().0.iter_mut().zip(expected))
+        {
             let found = checksum(bytes);
             if found != expected {
                 let error = invalid(format!(
@@ -319,7 +323,7 @@ impl CheckedRegion {
 
     fn write_blocks(&self, first: u64, data: &[u8]) -> io::Result<()> {
         let mut state = self.lock();
-        for (index, bytes) in data.chunks_exact(BLOCK as usize).enumerate() {
+        for (index, bytes) in data.as_chunks::<{ BLOCK as usize }>().0.iter().enumerate() {
             let block = first + index as u64;
             state.table[block as usize] = checksum(bytes);
             state.copies.forget(1 + self.table_blocks + block);
@@ -349,12 +353,12 @@ impl CheckedRegion {
     }
 }
 
-impl redb::StorageBackend for CheckedRegion {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.lock().len_bytes)
+impl CheckedRegion {
+    pub fn len_bytes(&self) -> u64 {
+        self.lock().len_bytes
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    pub fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let len_bytes = self.lock().len_bytes;
         self.check(offset, out.len() as u64, len_bytes, io::ErrorKind::UnexpectedEof)?;
         let first = offset / BLOCK;
@@ -370,7 +374,7 @@ impl redb::StorageBackend for CheckedRegion {
     }
 
     /// Changes the length. Fails with `StorageFull` beyond the region's capacity.
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    pub fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.lock();
         let before = state.len_bytes;
         if len > self.mirroring.capacity_bytes(self.blocks() * BLOCK).max(before) {
@@ -403,7 +407,7 @@ impl redb::StorageBackend for CheckedRegion {
     }
 
     /// Does not lock `state` while the device works, so that readers continue.
-    fn sync_data(&self) -> io::Result<()> {
+    pub fn sync_data(&self) -> io::Result<()> {
         if self.is_outgrown() {
             return Ok(());
         }
@@ -437,7 +441,7 @@ impl redb::StorageBackend for CheckedRegion {
         result
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let len_bytes = self.lock().len_bytes;
         self.check(offset, data.len() as u64, len_bytes, io::ErrorKind::WriteZero)?;
         let first = offset / BLOCK;
@@ -446,7 +450,7 @@ impl redb::StorageBackend for CheckedRegion {
         }
         let end = (offset + data.len() as u64).next_multiple_of(BLOCK);
         let mut blocks = vec![0; (end - first * BLOCK) as usize];
-        for (block, bytes) in (first..).zip(blocks.chunks_exact_mut(BLOCK as usize)) {
+        for (block, bytes) in (first..).zip(blocks.as_chunks_mut::<{ BLOCK as usize }>().0) {
             if self.is_written(block) {
                 self.read_blocks(block, bytes)?;
             }
@@ -454,10 +458,6 @@ impl redb::StorageBackend for CheckedRegion {
         let skip = (offset - first * BLOCK) as usize;
         blocks[skip..skip + data.len()].copy_from_slice(data);
         self.write_blocks(first, &blocks)
-    }
-
-    fn close(&self) -> io::Result<()> {
-        self.mark_clean()
     }
 }
 
@@ -502,9 +502,9 @@ pub(crate) fn head(len_bytes: u64, old_first: u32, new_first: u32) -> Vec<u8> {
 pub(crate) fn table_block(block: u64, entries: &[u32]) -> Vec<u8> {
     let mut bytes = vec![0; BLOCK as usize];
     let mut entries = entries.iter();
-    for (index, sector) in bytes.chunks_exact_mut(SECTOR as usize).enumerate() {
+    for (index, sector) in bytes.as_chunks_mut::<{ SECTOR as usize }>().0.iter_mut().enumerate() {
         for (word, entry) in
-            sector.chunks_exact_mut(4).zip(entries.by_ref().take(ENTRIES_PER_SECTOR as usize))
+            sector.as_chunks_mut::<4>().0.iter_mut().zip(entries.by_ref().take(ENTRIES_PER_SECTOR as usize))
         {
             word.copy_from_slice(&entry.to_le_bytes());
         }
@@ -532,7 +532,7 @@ fn invalid(text: String) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+    use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
     use super::*;
     use crate::device::sim::{
@@ -551,7 +551,7 @@ mod tests {
         let region = CheckedRegion::open(handle.blocking(), START, LEN).map_err(|error| error.to_string())?;
         Database::builder()
             .set_cache_size(1 << 20)
-            .create_with_backend(region)
+            .create_with_backend(Backend(region.into()))
             .map_err(|error| error.to_string())
     }
 
@@ -630,7 +630,7 @@ mod tests {
         model.truncate(1 << 20);
         region.sync_data().expect("sync");
         let region = CheckedRegion::open(handle.blocking(), START, LEN).expect("open again");
-        assert_eq!(region.len().expect("length"), 1 << 20);
+        assert_eq!(region.len_bytes(), 1 << 20);
         let mut out = vec![1; model.len()];
         region.read(0, &mut out).expect("read");
         assert!(out == model);

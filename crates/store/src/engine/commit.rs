@@ -38,7 +38,7 @@ struct Body {
     /// Length of the mutations, then the mutations without payload.
     encoded: Vec<u8>,
     /// The position in `encoded` before which a payload belongs, its first device block, and the payload.
-    payloads: SmallVec<[(usize, u64, Bytes); 1]>,
+    payloads: SmallVec<(usize, u64, Bytes), 1>,
     len: usize,
 }
 
@@ -107,7 +107,7 @@ pub struct Staged {
     /// Number of unfinished writes to newly allocated blocks.
     arriving: usize,
     flush: Flush,
-    keys: SmallVec<[Bytes; 2]>,
+    keys: SmallVec<Bytes, 2>,
 }
 
 /// When the data that a transaction writes to newly allocated blocks becomes durable.

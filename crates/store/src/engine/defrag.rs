@@ -72,8 +72,8 @@ impl<D: Device> Engine<D> {
         let Some(Copying { nid, blocks }) = self.state.copying.get(&id) else { return false };
         let (nid, blocks) = (*nid, blocks.clone());
         // A last block that was not read to its end stays.
-        let contents = blocks.clone().zip(slots).zip(data.chunks_exact(BLOCK));
-        let contents: Vec<(u64, &[u8])> = contents
+        let contents = blocks.clone().zip(slots).zip(data.as_chunks::<BLOCK>().0);
+        let contents: Vec<(u64, &[u8; BLOCK])> = contents
             .filter(|((_, slot), _)| !slot.is_hole())
             .map(|((block, _), content)| (block, content))
             .collect();
@@ -85,7 +85,11 @@ impl<D: Device> Engine<D> {
             let (here, rest) = left.split_at(run.count as usize);
             left = rest;
             let mut buf = self.pool.get(here.len() * BLOCK);
-            buf.chunks_exact_mut(BLOCK).zip(here).for_each(|(to, (_, content))| to.copy_from_slice(content));
+            buf.as_chunks_mut::<BLOCK>()
+                .0
+                .iter_mut()
+                .zip(here)
+                .for_each(|(to, (_, content))| *to = **content);
             let offset = run.unit * BLOCK_BYTES;
             self.counters.direct_bytes += buf.len() as u64;
             self.queue_io(

@@ -16,7 +16,7 @@ const BLOCK: usize = BLOCK_BYTES as usize;
 pub(super) struct FastRead {
     pub token: u64,
     request: ReadRequest,
-    slots: SmallVec<[Slot; 4]>,
+    slots: SmallVec<Slot, 4>,
     /// Device offset of the first block's content.
     offset: u64,
     /// [`Engine::releases`] before the read.
@@ -50,7 +50,7 @@ impl<D: Device> Engine<D> {
             return Err(request);
         }
         let mut buf = self.pool.get(len);
-        for (slot, block) in slots.iter().zip(buf.chunks_exact_mut(BLOCK)) {
+        for (slot, block) in slots.iter().zip(buf.as_chunks_mut::<BLOCK>().0) {
             let logged = state.pending.get(slot.unit);
             let Some(data) = logged.or_else(|| state.read_cache.get(slot.unit)) else { return Err(request) };
             block.copy_from_slice(data);
@@ -59,7 +59,7 @@ impl<D: Device> Engine<D> {
         Ok(())
     }
 
-    fn locate(&mut self, request: &ReadRequest) -> Option<SmallVec<[Slot; 4]>> {
+    fn locate(&mut self, request: &ReadRequest) -> Option<SmallVec<Slot, 4>> {
         let &ReadRequest { pg, ref object, offset, len, bypass_cache } = request;
         if bypass_cache
             || !(offset | len).is_multiple_of(BLOCK_BYTES)
@@ -84,7 +84,7 @@ impl<D: Device> Engine<D> {
             return;
         };
         self.trim_sectors(&mut buf, offset, slots.len() * BLOCK);
-        let blocks = || slots.iter().zip(buf.chunks_exact(BLOCK));
+        let blocks = || slots.iter().zip(buf.as_chunks::<BLOCK>().0);
         if releases != self.releases || blocks().any(|(slot, block)| crc32fast::hash(block) != slot.crc) {
             return self.start_general_read(token, request);
         }

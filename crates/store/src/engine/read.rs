@@ -269,7 +269,7 @@ impl<D: Device> Engine<D> {
         }
         let is_adjacent =
             |a: &Slot, b: &Slot| !a.is_hole() && !b.is_hole() && self.state.are_adjacent(a.unit, b.unit);
-        let runs: SmallVec<[&[Slot]; 4]> =
+        let runs: SmallVec<&[Slot], 4> =
             slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)).collect();
         let mut done = 0;
         for run in runs {
@@ -480,7 +480,7 @@ impl<D: Device> Engine<D> {
             return;
         }
         for (slots, buf) in read {
-            for (slot, content) in slots.iter().zip(buf.chunks_exact(BLOCK)) {
+            for (slot, content) in slots.iter().zip(buf.as_chunks::<BLOCK>().0) {
                 cache.put(slot.unit, content, active.since);
             }
         }
@@ -492,7 +492,7 @@ fn first_damaged(active: &Active) -> Option<(u64, Slot, u64, u32)> {
     let mut block = active.first_block;
     for piece in &active.pieces {
         if let Piece::Device { slots, offset, buf: Some(buf), .. } = piece {
-            for (at, (slot, content)) in slots.iter().zip(buf.chunks_exact(BLOCK)).enumerate() {
+            for (at, (slot, content)) in slots.iter().zip(buf.as_chunks::<BLOCK>().0).enumerate() {
                 let found = crc32fast::hash(content);
                 if found != slot.crc {
                     return Some((block + at as u64, *slot, offset + (at * BLOCK) as u64, found));

@@ -41,7 +41,7 @@ impl<D: Device> Engine<D> {
             };
             let Some(first) = due.first().map(|due| due.unit) else { return };
             let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
-            for (block, due) in buf.chunks_exact_mut(BLOCK_BYTES as usize).zip(&due) {
+            for (block, due) in buf.as_chunks_mut::<{ BLOCK_BYTES as usize }>().0.iter_mut().zip(&due) {
                 block.copy_from_slice(self.state.pending.content(due));
             }
             self.counters.writeback_bytes += buf.len() as u64;

@@ -90,9 +90,9 @@ fn shard() -> impl Strategy<Value = Shard> {
         }
         for (first, len, unit, shared) in runs {
             let end = (first + len).min(SHARD_BLOCKS);
-            for block in first..end {
+            for (block, slot) in shard.slots.iter_mut().enumerate().take(end).skip(first) {
                 let unit = unit + (block - first) as u64;
-                shard.slots[block] = Slot { unit, crc: crc_of(block), shared };
+                *slot = Slot { unit, crc: crc_of(block), shared };
             }
         }
         shard

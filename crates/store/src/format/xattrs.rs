@@ -54,7 +54,7 @@ impl Xattrs {
 
     /// These attributes after others were set. Of several with the same name, the last counts.
     pub fn with(&self, changes: &[(impl AsRef<str>, Bytes)]) -> Xattrs {
-        let mut set: SmallVec<[(&[u8], &[u8]); 4]> =
+        let mut set: SmallVec<(&[u8], &[u8]), 4> =
             changes.iter().map(|(name, value)| (name.as_ref().as_bytes(), &value[..])).collect();
         set.sort_by_key(|(name, _)| *name);
         let added: usize = set.iter().map(|(name, value)| 8 + name.len() + value.len()).sum();

@@ -361,7 +361,7 @@ impl Walker<'_> {
         let mut buf = std::mem::take(&mut self.buf);
         buf.resize(run.len() * BLOCK, 0);
         let is_whole = self.device.read_at(first * BLOCK_BYTES, &mut buf).is_ok();
-        for ((offset, slot), content) in run.iter().zip(buf.chunks_exact_mut(BLOCK)) {
+        for ((offset, slot), content) in run.iter().zip(buf.as_chunks_mut::<BLOCK>().0) {
             let (offset, device_offset) = (*offset, slot.unit * BLOCK_BYTES);
             // If the log has newer content for the block, verify that.
             let found = match self.state.pending.get(slot.unit) {

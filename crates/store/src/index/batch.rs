@@ -149,9 +149,7 @@ impl Index {
             for &omap in &batch.dropped_omaps {
                 let end = omap.saturating_add(1);
                 let range = (omap, &[][..])..(end, &[][..]);
-                for entry in
-                    table.extract_from_if::<(u64, &[u8]), _>(range, |_, _| true).map_err(IndexError)?
-                {
+                for entry in table.extract_if(range, |_, _| true).map_err(IndexError)? {
                     let (key, value) = entry.map_err(IndexError)?;
                     tally.sub(Some(8 + key.value().1.len() + value.value().len()));
                 }

@@ -6,11 +6,11 @@
 
 use super::{CHECKPOINT, META, Space, device_error};
 use crate::device::BlockingDevice;
-use crate::device::checked::{CheckedRegion, Mirroring};
+use crate::device::checked::{Backend, CheckedRegion, Mirroring};
 use crate::device::overlay::Overlay;
 use crate::error::{IndexError, StoreError};
 use crate::pace::Pace;
-use redb::{Database, ReadableDatabase, StorageBackend};
+use redb::{Database, ReadableDatabase, ReadableTable};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,7 +66,7 @@ impl Place {
 
     /// Length of the library's file on the device, in bytes.
     pub fn len_bytes(&self) -> Result<u64, StoreError> {
-        self.region()?.len().map_err(device_error("open the index", self.offset))
+        Ok(self.region()?.len_bytes())
     }
 
     /// Maximum length of the library's file, in bytes.
@@ -88,8 +88,7 @@ impl Place {
         let open = || {
             let region = self.region()?;
             region
-                .len()
-                .and_then(|len| region.set_len(self.capacity_bytes().max(len)))
+                .set_len(self.capacity_bytes().max(region.len_bytes()))
                 .map_err(device_error("grow the index", self.offset))?;
             self.start(region)
         };
@@ -122,35 +121,5 @@ impl Place {
             .set_cache_size(self.cache_bytes)
             .create_with_backend(Backend(Arc::clone(&region)));
         Ok(Instance { db: db.map_err(IndexError)?, region, outgrown })
-    }
-}
-
-/// The library's share of a region.
-#[derive(Debug)]
-struct Backend(Arc<CheckedRegion>);
-
-impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
-    }
-
-    fn close(&self) -> io::Result<()> {
-        self.0.close()
     }
 }

@@ -50,7 +50,7 @@ fn last_chunk(
     number: u64,
 ) -> Result<Option<(u64, Vec<Bytes>)>, StoreError> {
     let (least, most) = (chunk_key(pg, 0), chunk_key(pg, number));
-    let mut range = chunks.range::<&[u8]>(&least[..]..=&most[..]).map_err(IndexError)?;
+    let mut range = chunks.range(&least[..]..=&most[..]).map_err(IndexError)?;
     let Some(entry) = range.next_back() else { return Ok(None) };
     let (key, value) = entry.map_err(IndexError)?;
     let first = number_of(key.value()).ok_or_else(|| damaged(pg, number))?;
@@ -70,7 +70,7 @@ fn remove(
     }
     let (first, end) = (chunk_key(pg, first), chunk_key(pg, end));
     let range = &first[..]..&end[..];
-    for entry in chunks.extract_from_if::<&[u8], _>(range, |_, _| true).map_err(IndexError)? {
+    for entry in chunks.extract_if(range, |_, _| true).map_err(IndexError)? {
         let (key, value) = entry.map_err(IndexError)?;
         tally.sub(Some(key.value().len() + value.value().len()));
     }
@@ -145,7 +145,7 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
             head.end
         } else {
             let (least, most) = (chunk_key(pg, 0), chunk_key(pg, head.first));
-            let last = chunks.range::<&[u8]>(&least[..]..=&most[..]).map_err(IndexError)?.next_back();
+            let last = chunks.range(&least[..]..=&most[..]).map_err(IndexError)?.next_back();
             last.transpose().map_err(IndexError)?.and_then(|(key, _)| number_of(key.value())).unwrap_or(0)
         };
         remove(&mut chunks, pg, (0, needed), tally)?;
@@ -182,8 +182,7 @@ impl Snapshot {
             let chunk = last_chunk(&self.journal_chunks, pg, number)?;
             let (first, mut entries) = chunk.ok_or_else(|| damaged(pg, number))?;
             let range = (chunk_key(pg, first + 1), chunk_key(pg, first + entries.len() as u64));
-            let mut later =
-                self.journal_chunks.range::<&[u8]>(&range.0[..]..&range.1[..]).map_err(IndexError)?;
+            let mut later = self.journal_chunks.range(&range.0[..]..&range.1[..]).map_err(IndexError)?;
             if let Some(next) = later.next() {
                 let next = number_of(next.map_err(IndexError)?.0.value());
                 entries.truncate((next.ok_or_else(|| damaged(pg, number))? - first) as usize);

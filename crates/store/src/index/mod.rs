@@ -127,7 +127,7 @@ impl Index {
             let checkpoint = instance.checkpoint()?.and_then(|bytes| Checkpoint::decode(bytes.into()).ok());
             if checkpoint.is_some_and(|of| of.index_bytes < place.capacity_bytes() / INDEX_FILL_SHARE / 2) {
                 tracing::info!("compacting the index");
-                instance.db.compact().map_err(IndexError)?;
+                instance.db.compact(redb::CompactionMode::Balanced).map_err(IndexError)?;
                 drop(instance);
                 space.shrink_to(place.len_bytes()?);
             }
@@ -332,7 +332,7 @@ impl Snapshot {
         mut more: impl FnMut(&[u8]) -> bool,
     ) -> Result<(), StoreError> {
         guarded(&self.panicked, || {
-            for entry in self.heads.range::<&[u8]>((from, Bound::Unbounded)).map_err(IndexError)? {
+            for entry in self.heads.range((from, Bound::Unbounded)).map_err(IndexError)? {
                 if !more(entry.map_err(IndexError)?.0.value()) {
                     break;
                 }
@@ -349,7 +349,7 @@ impl Snapshot {
         mut more: impl FnMut(&[u8]) -> bool,
     ) -> Result<(), StoreError> {
         guarded(&self.panicked, || {
-            for entry in self.heads.range::<&[u8]>(from..end).map_err(IndexError)?.rev() {
+            for entry in self.heads.range(from..end).map_err(IndexError)?.rev() {
                 if !more(entry.map_err(IndexError)?.0.value()) {
                     break;
                 }
@@ -379,7 +379,7 @@ impl Snapshot {
                 Bound::Excluded(key) => Bound::Excluded((omap, key)),
                 Bound::Unbounded => Bound::Included((omap, &[][..])),
             };
-            for entry in self.omap.range::<(u64, &[u8])>((start, Bound::Unbounded)).map_err(IndexError)? {
+            for entry in self.omap.range((start, Bound::Unbounded)).map_err(IndexError)? {
                 let (key, value) = entry.map_err(IndexError)?;
                 let (number, key) = key.value();
                 if number != omap || !more(key, value.value()) {

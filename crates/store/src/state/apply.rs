@@ -136,7 +136,7 @@ impl State {
         self.forget_content(unit, crcs.len() as u64);
         if !self.overwrite(nid, block, unit, crcs) {
             self.added_bytes += 16 * crcs.len() as u64;
-            let slots: SmallVec<[Slot; 16]> =
+            let slots: SmallVec<Slot, 16> =
                 crcs.iter().zip(unit..).map(|(&crc, unit)| Slot { unit, crc, shared: false }).collect();
             self.replace(nid, block, &slots, false)?;
         }
@@ -145,7 +145,9 @@ impl State {
             self.pending.free_run(unit, crcs.len() as u64);
             return Ok(());
         };
-        for ((content, crc), unit) in payload.chunks_exact(BLOCK_BYTES as usize).zip(crcs).zip(unit..) {
+        for ((content, crc), unit) in
+            payload.as_chunks::<{ BLOCK_BYTES as usize }>().0.iter().zip(crcs).zip(unit..)
+        {
             self.pending.insert(unit, content, *crc, seq);
         }
         Ok(())

@@ -37,7 +37,7 @@ fn are_of_blocks(checksums: &[u32], offset: u64, len: usize) -> Result<(), Trans
 
 /// Checksums of whole blocks.
 fn sums_of(data: &[u8]) -> Sums {
-    data.chunks_exact(BLOCK).map(crc32fast::hash).collect()
+    data.as_chunks::<BLOCK>().0.iter().map(|block| crc32fast::hash(block)).collect()
 }
 
 impl Planner<'_> {
@@ -207,13 +207,7 @@ impl Planner<'_> {
         if !self.is_last_write {
             self.set_slot(nid, block, Slot { crc, shared: false, ..slot })?;
         }
-        self.push(Mutation::Map {
-            nid,
-            block,
-            unit: slot.unit,
-            crcs: Sums::from_slice(&[crc]),
-            payload: None,
-        });
+        self.push(Mutation::Map { nid, block, unit: slot.unit, crcs: Sums::from([crc]), payload: None });
         Ok(())
     }
 
@@ -227,7 +221,7 @@ impl Planner<'_> {
         if !self.is_last_write {
             self.set_slot(nid, block, Slot { unit, crc, shared: false })?;
         }
-        self.push(Mutation::Map { nid, block, unit, crcs: Sums::from_slice(&[crc]), payload: None });
+        self.push(Mutation::Map { nid, block, unit, crcs: Sums::from([crc]), payload: None });
         Ok(())
     }
 
@@ -336,13 +330,7 @@ impl Planner<'_> {
                 self.plan.logged_bytes += span.len();
                 Some(span)
             };
-            self.push(Mutation::Map {
-                nid,
-                block,
-                unit,
-                crcs: Sums::from_slice(&crcs[at..at + count]),
-                payload,
-            });
+            self.push(Mutation::Map { nid, block, unit, crcs: Sums::from(&crcs[at..at + count]), payload });
             at += count;
         }
         Ok(())

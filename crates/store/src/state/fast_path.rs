@@ -58,7 +58,7 @@ impl State {
                 nid,
                 block,
                 unit,
-                crcs: crate::txn::Sums::from_slice(crcs),
+                crcs: crcs.clone(),
                 payload: Some(write.data.clone()),
             });
             Plan { mutations, logged_bytes: len, ..Plan::default() }

@@ -278,12 +278,12 @@ impl State {
     }
 
     /// Locations of an object's blocks.
-    pub fn slots(&mut self, nid: u64, blocks: Range<u64>) -> Result<SmallVec<[Slot; 4]>, StoreError> {
+    pub fn slots(&mut self, nid: u64, blocks: Range<u64>) -> Result<SmallVec<Slot, 4>, StoreError> {
         let mut slots = SmallVec::new();
         for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
             match self.stored((nid, number))? {
                 None => slots.extend(places.map(|_| Slot::HOLE)),
-                Some(Stored::Whole(shard)) => slots.extend_from_slice(&shard.slots[places]),
+                Some(Stored::Whole(shard)) => slots.extend_from_slice_copy(&shard.slots[places]),
                 Some(Stored::Member(member)) => {
                     let family = self.family(member.family)?;
                     slots.extend(
@@ -312,7 +312,7 @@ impl State {
     }
 
     /// As [`Self::slots`], if all shards exist and need no lookup in the index.
-    pub fn cached_slots(&mut self, nid: u64, blocks: Range<u64>) -> Option<SmallVec<[Slot; 4]>> {
+    pub fn cached_slots(&mut self, nid: u64, blocks: Range<u64>) -> Option<SmallVec<Slot, 4>> {
         let mut slots = SmallVec::new();
         for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
             match self.shards.shard((nid, number))?.1 {

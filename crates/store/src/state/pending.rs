@@ -47,7 +47,7 @@ pub struct Due {
 }
 
 /// Adjacent versions for one write.
-pub type Run = SmallVec<[Due; 3]>;
+pub type Run = SmallVec<Due, 3>;
 
 /// All blocks that are not in place yet, by device block.
 #[derive(Debug, Default)]

@@ -54,7 +54,7 @@ pub struct Plan {
     /// Data for newly allocated blocks, by the first block.
     pub direct: Vec<(u64, Bytes)>,
     /// Keys of the objects that it refers to. A key may appear more than once.
-    pub keys: SmallVec<[Bytes; 2]>,
+    pub keys: SmallVec<Bytes, 2>,
     /// Upper bound of the bytes that the mutations take in a record, with their payload.
     pub record_bytes: usize,
     /// Payload in the record, in bytes.
@@ -74,7 +74,7 @@ pub(super) struct Planner<'a> {
     /// Collections that this transaction changed; `None` for removed ones.
     collections: BTreeMap<PgId, Option<Span>>,
     /// Entries of journals that this transaction has changed, the newest last.
-    journals: SmallVec<[(PgId, Range<u64>); 1]>,
+    journals: SmallVec<(PgId, Range<u64>), 1>,
     /// Heads that this transaction changed, without that of `last`.
     heads: BTreeMap<Bytes, Laid>,
     /// The object of the last edit. The next one is usually about the same.

@@ -452,7 +452,7 @@ impl World {
         let Ok(ReadData { data, checksums }) = result else { return };
         if offset.is_multiple_of(BLOCK) {
             assert_eq!(checksums.len(), data.chunks(BLOCK as usize).len());
-            let whole = data.chunks_exact(BLOCK as usize);
+            let whole = data.as_chunks::<{ BLOCK as usize }>().0.iter();
             assert!(whole.zip(&checksums).all(|(block, sum)| crc32fast::hash(block) == *sum));
         } else {
             assert!(checksums.is_empty());

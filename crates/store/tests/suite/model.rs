@@ -546,7 +546,7 @@ impl Generator {
         let none = Journal { first: 1_000, ..Journal::default() };
         let before = before.unwrap_or(&none);
         let (mut first, mut end) = (before.first, before.end());
-        let entries: SmallVec<[Bytes; 1]> = (0..self.rng.below(4)).map(|_| self.value()).collect();
+        let entries: SmallVec<Bytes, 1> = (0..self.rng.below(4)).map(|_| self.value()).collect();
         let (count, some) = (entries.len() as u64, self.rng.below(1 + before.entries.len() as u64));
         let at = match self.rng.below(8) {
             0 if first >= count => {

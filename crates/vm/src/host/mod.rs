@@ -75,7 +75,7 @@ fn update(findings: &watch::Sender<Findings>, change: impl FnOnce(&mut Findings)
 
 async fn check(findings: &watch::Sender<Findings>) {
     let (devices, mut probe, mut blocked) = (Devices::default(), probe::Probe::default(), BTreeMap::new());
-    for round in 0u64.. {
+    for round in 0..u64::MAX {
         let (features, bridges) = (probe.features().await, devices.bridges());
         if round % CHECKS_PER_FIREWALL == 0 {
             blocked = firewall::blocked(&bridges).await;

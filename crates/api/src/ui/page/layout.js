@@ -19,7 +19,7 @@ const ICONS = {
 
 /**
  * A symbol beside or in place of a label.
- * @param {keyof ICONS} name
+ * @param {keyof typeof ICONS} name
  */
 export const icon = (name) => h('svg', { class: 'icon', viewBox: '0 0 16 16', 'aria-hidden': 'true' }, h('path', { d: ICONS[name] }));
 

@@ -67,7 +67,7 @@ impl<I: ObjectIo> Inner<I> {
             return Ok(Some(own.map));
         }
         any_changed(&mut head.map);
-        Ok(Some(head.map).filter(|_| !self.is_shared()))
+        Ok((!self.is_shared()).then_some(head.map))
     }
 
     /// Joins the maps of snapshots: which objects may have been written before one of them. `None` if any may.

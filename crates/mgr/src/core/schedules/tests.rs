@@ -148,7 +148,7 @@ fn whatever_happens_each_image_gets_its_snapshots() {
                 let known = last.iter().map(|(image, last)| (image.clone(), schedule(every_ms, *last)));
                 event = Some(Event::Schedules(known.collect()));
             } else if let Some((image, at)) = running.pop_first() {
-                let made = Some(at).filter(|_| is_calm || rng.percent(70));
+                let made = (is_calm || rng.percent(70)).then_some(at);
                 if made.is_some() {
                     last.insert(image.clone(), made);
                 }

@@ -4,7 +4,7 @@ use super::format::{Head, SHARD_BLOCKS, Slot, shard};
 use super::region::Region;
 use crate::reader::codec::{Reader, malformed, require};
 use crate::reader::error::damaged;
-use redb::{Database, ReadTransaction, ReadableDatabase, TableDefinition};
+use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -61,7 +61,7 @@ impl Index {
     /// The first transaction that the index does not have, and the offset of its record in the log.
     pub fn checkpoint(&self) -> io::Result<(u64, u64)> {
         self.read(|txn| {
-            let value = txn.open_table(META)?.get(0)?.ok_or_else(malformed)?;
+            let value = txn.open_table(META)?.get_owned(0)?.ok_or_else(malformed)?;
             let from = &mut Reader(value.value());
             require(from.u8()? == 1)?;
             Ok((from.u64()?, from.u64()?))
@@ -77,7 +77,7 @@ impl Index {
     /// The first key of an object after `after` that `accept` takes.
     pub fn next_key(&self, after: &[u8], accept: impl Fn(&[u8]) -> bool) -> io::Result<Option<Vec<u8>>> {
         self.read(|txn| {
-            for entry in txn.open_table(HEADS)?.range::<&[u8]>((Bound::Excluded(after), Bound::Unbounded))? {
+            for entry in txn.open_table(HEADS)?.range((Bound::Excluded(after), Bound::Unbounded))? {
                 let (key, _) = entry?;
                 if accept(key.value()) {
                     return Ok(Some(key.value().to_vec()));

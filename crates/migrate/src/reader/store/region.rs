@@ -109,11 +109,11 @@ impl Overlay {
 }
 
 impl redb::StorageBackend for Region {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.overlay().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let overlay = self.overlay();
         overlay.check(offset, out.len())?;
         for (number, start, part) in parts(offset, out.len()) {
@@ -122,18 +122,18 @@ impl redb::StorageBackend for Region {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         let (mut overlay, pages) = (self.overlay(), len.div_ceil(BLOCK));
         (overlay.len, overlay.stored_pages) = (len, overlay.stored_pages.min(pages));
         overlay.written.split_off(&pages);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let mut overlay = self.overlay();
         overlay.check(offset, data.len())?;
         for (number, start, part) in parts(offset, data.len()) {

@@ -345,16 +345,14 @@ fn nobody_asks_what_the_leader_decides() {
 
 #[test]
 fn a_hypervisor_fences_others_on_condition_that_they_are_silent() {
-    for (who, owner, level, is_narrowed) in [
-        ("client.hv1", "client.admin", 2, true),
-        ("client.hv1", "client.removed", 2, true),
-        ("client.hv1", "client.hv2", 2, false),
-        ("client.hv1", "client.admin", 1, false),
-        ("client.grafana", "client.admin", 2, false),
-        ("client.admin", "client.n1", 2, false),
+    for (who, owner, is_narrowed) in [
+        ("client.hv1", "client.admin", true),
+        ("client.hv1", "client.removed", true),
+        ("client.hv1", "client.hv2", false),
+        ("client.grafana", "client.admin", false),
+        ("client.admin", "client.n1", false),
     ] {
-        let (mut map, mut asked) = (map(), Call::Change { once: None, request: fence(owner, LOCK_FENCE_MS) });
-        map.levels.cluster = cairn_types::Level(level);
+        let (map, mut asked) = (map(), Call::Change { once: None, request: fence(owner, LOCK_FENCE_MS) });
         narrow(&map, &map.auth[&name(who)].rights, &mut asked);
         let session = SessionId::new(5, &name(owner));
         let request = Request::Cluster(ClusterCommand::BlockSilent(LockOwner { session, addr: None }));

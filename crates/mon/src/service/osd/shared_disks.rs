@@ -23,7 +23,7 @@ pub(super) fn news(state: &OsdState, topology: &Topology, host: &HostName, disks
         let is_unique = disks.iter().filter(|other| other.serial == disk.serial).count() == 1;
         let name = disk.serial.as_ref().filter(|_| is_unique).unwrap_or(&disk.path);
         for (osd, device) in &disk.osds {
-            let name = Some(name).filter(|_| *device != disk.path);
+            let name = (*device != disk.path).then_some(name);
             if name != disk_of(state, *osd)
                 && state.maps.current().is_up(*osd)
                 && topology.host(*osd) == host.as_str()

@@ -284,18 +284,6 @@ fn a_copy_replaces_a_tpm_only_if_no_guest_has_run_since() {
 }
 
 #[test]
-fn an_older_command_keeps_the_hardware_that_it_cannot_read() {
-    let mut state = with_vm();
-    patch(&mut state, |it| (it.tpm, it.disks[0].sata_port) = (Some(image("tpm")), Some(0)))
-        .expect("accepted");
-    let before = whole(&state).hardware;
-    let hardware = Box::new(Hardware { cpus: 4, ..*hardware() });
-    run(&mut state, Request::Vm(VmCommand::Set { vm: vm(), hardware, spec: Spec::default() }))
-        .expect("accepted");
-    assert_eq!(whole(&state).hardware, Hardware { cpus: 4, ..before });
-}
-
-#[test]
 fn only_a_stopped_vm_is_renamed_or_becomes_a_template() {
     let (mut state, new): (_, VmName) = (with_vm(), "shop".parse().unwrap());
     let rule = cairn_ha::Rule::Nodes {

@@ -11,7 +11,6 @@ use cairn_pg::{Blob, EntryNote, ObjectChange, OpId, Outcome, Pg};
 use cairn_types::{PgId, SnapId};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::OpKind;
-use smallvec::smallvec;
 
 impl Coding {
     pub fn is_commit(&self, id: OpId) -> bool {
@@ -91,11 +90,11 @@ impl Osd {
         else {
             return;
         };
-        let Some(before) = op.view.state() else { return self.need(id, smallvec![ReadNeeded::Attrs]) };
+        let Some(before) = op.view.state() else { return self.need(id, [ReadNeeded::Attrs].into()) };
         if let Conversion::Unfold { like: Some((snap, _)), .. } = commit.change
             && op.view.version(snap).is_none()
         {
-            return self.need(id, smallvec![ReadNeeded::Version { snap }]);
+            return self.need(id, [ReadNeeded::Version { snap }].into());
         }
         let (object, stored_version) = (commit.seen.object.clone(), before.version);
         let group = self.pgs.get(&op.pgid).filter(|_| self.is_task_valid(caller.task));
@@ -126,7 +125,7 @@ impl Osd {
         op.after = crate::core::execute::state_to_cache(&footprint, after);
         let note = EntryNote::Recoded;
         let changes =
-            smallvec![ObjectChange { object, len_before: len, len_after: len, stored_version, dirty, note }];
+            [ObjectChange { object, len_before: len, len_after: len, stored_version, dirty, note }].into();
         self.executed(id, Outcome::Change { changes, payload, result: Remembered::default().encode() });
     }
 }

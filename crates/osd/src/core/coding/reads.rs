@@ -24,7 +24,7 @@ const UNFOUND_MAX: usize = 1_024;
 
 static ZEROS: [u8; 64 << 10] = [0; _];
 
-type Results = SmallVec<[ReadResult; 2]>;
+type Results = SmallVec<ReadResult, 2>;
 
 fn only_returns_data(op: &Op) -> bool {
     op.request

@@ -52,7 +52,7 @@ pub(super) enum Outcome {
     /// The data of an answer.
     Filled(Payload),
     /// The arguments of [`Osd::supply`].
-    Read(Vec<ReadNeeded>, Vec<(SnapId, ObjectKey)>, Box<SmallVec<[ReadResult; 2]>>),
+    Read(Vec<ReadNeeded>, Vec<(SnapId, ObjectKey)>, Box<SmallVec<ReadResult, 2>>),
 }
 
 #[derive(Clone, Debug)]

@@ -9,7 +9,6 @@ use cairn_store::ReadData;
 use cairn_types::{PgId, SnapId};
 use cairn_wire::op::{OpKind, OpOutput, OpResult};
 use cairn_wire::{BLOCK_LEN, ErrorCode, Segment};
-use smallvec::smallvec;
 
 /// Offset and length of the data that a fast-path read returns.
 fn range(op: &Op, state: &ObjectState) -> Option<(u64, u64)> {
@@ -38,7 +37,7 @@ impl Osd {
         if group.is_unstable(&op.object) || !group.pg.begin_fast_read(self.now, ordered, is_for_replica) {
             return None;
         }
-        let needed = smallvec![ReadNeeded::Data { offset, len }];
+        let needed = [ReadNeeded::Data { offset, len }].into();
         let query = Query::Reads { object: op.object.clone(), needed };
         let asked = Asked::FastRead {
             op: ordered.id,

@@ -68,9 +68,7 @@ fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
         PeerMessage::Write { ref header, ref data, ref coded, .. } => {
             PeerMessage::Write { seq, header: *header, data: data.clone(), coded: coded.clone() }
         }
-        PeerMessage::Durable { ref writes, .. } => {
-            PeerMessage::Durable { seq, writes: crate::core::Durables::from_slice(writes) }
-        }
+        PeerMessage::Durable { ref writes, .. } => PeerMessage::Durable { seq, writes: writes.clone() },
         PeerMessage::Pg { pgid, ref message, .. } => PeerMessage::Pg { seq, pgid, message: message.clone() },
         PeerMessage::Shelf { ref message, .. } => PeerMessage::Shelf { seq, message: message.clone() },
         _ => unreachable!("links carry only messages of groups and shelves"),

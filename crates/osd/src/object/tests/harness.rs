@@ -12,7 +12,6 @@ use cairn_types::{
 };
 use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput, OpRequest, OpResult, SnapContext};
 use cairn_wire::{ErrorCode, Payload, RequestId, Segment};
-use smallvec::smallvec;
 
 pub const PG: PgId = PgId { pool: PoolId(1), seed: 0 };
 pub const NOW: Timestamp = Timestamp(1_800_000_000_250);
@@ -136,7 +135,7 @@ impl Cluster {
             }
             ReadNeeded::Sample { .. } => unreachable!("only the core lists clones"),
             ReadNeeded::Changes { .. } | ReadNeeded::Intact { .. } => {
-                let query = Query::Reads { object: object.clone(), needed: smallvec![need.clone()] };
+                let query = Query::Reads { object: object.clone(), needed: [need.clone()].into() };
                 let QueryAnswer::Reads(mut answers) = self.query(query) else { panic!("no answer") };
                 answers.remove(0)
             }

@@ -89,7 +89,9 @@ fn a_shared_block_is_read_once_and_its_damage_found_in_every_version() {
     let path = cluster.dir.path().join("store");
     let (stored, file) = (std::fs::read(&path).unwrap(), OpenOptions::new().write(true).open(&path).unwrap());
     let block = 201_u64.to_le_bytes().repeat(512);
-    let at = stored.chunks_exact(BLOCK as usize).position(|found| found == block).unwrap() as u64;
+    let at =
+        stored.as_chunks::<{ BLOCK as usize }>().0.iter().position(|found| found[..] == block[..]).unwrap()
+            as u64;
     file.write_all_at(b"rotten", at * BLOCK).and_then(|()| file.sync_all()).unwrap();
     versions.iter().for_each(|id| assert_eq!(damage(id), [(200 * BLOCK, BLOCK)], "{id}"));
 }
@@ -104,7 +106,7 @@ fn damaged_blocks_are_named_and_the_others_can_be_sent() {
     let (stored, file) = (std::fs::read(&path).unwrap(), OpenOptions::new().write(true).open(&path).unwrap());
     for damaged in [3, 4, 200] {
         let block = &content[damaged * BLOCK as usize..][..BLOCK as usize];
-        let mut blocks = stored.chunks_exact(BLOCK as usize);
+        let mut blocks = stored.as_chunks::<{ BLOCK as usize }>().0.iter();
         let at = blocks.position(|found| found == block).expect("it is in place") as u64;
         file.write_all_at(b"rotten", at * BLOCK + 99).unwrap();
     }

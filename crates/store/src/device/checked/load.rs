@@ -22,7 +22,7 @@ fn words(bytes: &[u8]) -> impl Iterator<Item = u32> {
 /// The entries of a block of the table, or the number of its first damaged sector in the table.
 fn entries(block: u64, bytes: &[u8]) -> Result<Vec<u32>, u64> {
     let mut entries = Vec::with_capacity(ENTRIES_PER_BLOCK as usize + 1);
-    for (number, sector) in (block * (BLOCK / SECTOR)..).zip(bytes.chunks_exact(SECTOR as usize)) {
+    for (number, sector) in (block * (BLOCK / SECTOR)..).zip(bytes.as_chunks::<{ SECTOR as usize }>().0) {
         entries.extend(words(sector));
         if entries.pop() != Some(sector_checksum(number, sector)) {
             return Err(number);

@@ -187,7 +187,7 @@ impl CheckedRegion {
         }
         let is_unwritten = |state: &State| !state.copies.has_table || !state.held.is_empty();
         if repairs && is_unwritten(&self.lock()) {
-            redb::StorageBackend::sync_data(self)?;
+            self.sync_data()?;
         }
         let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self.lock();

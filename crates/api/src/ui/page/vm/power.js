@@ -38,7 +38,7 @@ export const isOff = ({ state }) => ['stopped', 'error'].includes(state);
 
 /**
  * Asks for a simple action.
- * @param {keyof SIMPLE} command
+ * @param {keyof typeof SIMPLE} command
  * @param {string} name
  */
 function simple(command, name) {
