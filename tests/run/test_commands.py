@@ -142,7 +142,7 @@ class BuildTree(Workspace):
         return self.ci("--ci", "0", **variables)["small"]
 
     def programs(self):
-        return {file: file.stat().st_mtime_ns for file in self.tree.glob("target/debug/deps/other-*")}
+        return {file: file.stat().st_mtime_ns for file in self.tree.glob("target/debug/build/*/*/out/other-*")}
 
     def test_exactly_the_checkout_is_built(self):
         self.write("src/lib.rs", 'pub const VERSION: &str = "two";\n')

@@ -755,15 +755,15 @@ impl Pg {
             return;
         }
         if !self.is_recovered() || self.peering.has_backfill_targets() {
-            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_slot_request()) {
-                self.reservation(MonitorRequest::PgTemp(pg_temp));
+            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_monitor_request()) {
+                self.ask_monitor(MonitorRequest::PgTemp(pg_temp));
             }
             return;
         }
         let Some(map) = &self.map else { return };
         if let Some(pg_temp) = unsettled(map) {
-            if !self.has_slot_request() {
-                self.reservation(MonitorRequest::PgTemp(pg_temp));
+            if !self.has_monitor_request() {
+                self.ask_monitor(MonitorRequest::PgTemp(pg_temp));
             }
             return;
         }

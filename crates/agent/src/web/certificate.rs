@@ -80,7 +80,7 @@ fn make(path: &Path, name: &str, address: IpAddr, now: SystemTime) -> anyhow::Re
     params.distinguished_name.push(DnType::CommonName, format!("cairn on {name}"));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     (params.not_before, params.not_after) = ((now - DAY).into(), (now + VALIDITY).into());
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let text = params.self_signed(&key)?.pem() + &key.serialize_pem();
     Ok(cairn_conf::replace_file(path, text.as_bytes(), 0o600)?)
 }

@@ -86,7 +86,9 @@ impl<I: ObjectIo> Inner<I> {
             None => shape_of(&self.io, &self.name, &self.id).await?.parent.and_then(|parent| parent.overlap),
             Some(snap) if self.has_feature(FEATURE_DEEP_FLATTEN) => {
                 match snapshots::by_id(&self.io, &self.name, &self.id, snap).await {
+                    // It is this snapshot that is gone, so the clone that reads it has to look.
                     Err(ImageError::NoSnap { .. }) => return Ok(false),
+                    Err(ImageError::Op(error)) if error.is_not_found() => return Ok(false),
                     snap => snap?.parent_overlap,
                 }
             }

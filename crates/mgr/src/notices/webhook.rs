@@ -65,8 +65,10 @@ pub(super) fn request(fsid: Fsid, message: &Message) -> Result<Request<Bytes>, S
         Payload::Ntfy => {
             let title = title[..title.floor_char_boundary(TITLE_MAX)].replace(char::is_control, " ");
             let is_urgent = message.events.iter().any(|(.., event)| is_urgent(event));
-            request =
-                request.header("Title", title).header("Priority", if is_urgent { "high" } else { "default" });
+            // ntfy reads UTF-8, which a header takes only as bytes.
+            request = request
+                .header("Title", title.into_bytes())
+                .header("Priority", if is_urgent { "high" } else { "default" });
             kind = "text/plain; charset=utf-8";
             clip(&text, TEXT_MAX)
         }

@@ -148,7 +148,7 @@ impl ClusterCa {
         let mut params = ca_params(fsid)?;
         params.not_before = (now - CLOCK_SLACK).into();
         params.not_after = (now + CA_VALIDITY).into();
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.self_signed(&key)?;
         let certificate_pem = certificate.pem();
         let certificate = certificate.der().clone();
@@ -327,7 +327,7 @@ impl fmt::Debug for NewKey {
 impl NewKey {
     /// Creates a new P-256 key.
     pub fn create() -> Result<Self, IdentityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let public = key.der_bytes().try_into().expect("a P-256 point has 65 bytes");
         Ok(NewKey { public: PublicKey(public), key_pem: key.serialize_pem() })
     }

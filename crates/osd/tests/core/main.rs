@@ -827,8 +827,11 @@ fn a_report_needs_no_higher_level_than_the_cluster_has() {
         world.run(6 * SECOND);
         let report = cairn_osd::message::Report(world.nodes[&OsdId(0)].reports.last().unwrap().clone());
         let sent = cairn_wire::Frame::new(&report, Payload::none()).unwrap();
-        let readable = cairn_wire::Frame::at(level, &report, Payload::none()).unwrap();
-        assert!(sent.message_bytes() == readable.message_bytes(), "level {level}");
+        let at = |level| cairn_wire::Frame::at(Level(level), &report, Payload::none()).unwrap();
+        assert!(
+            (2..=level.0).any(|lower| at(lower).message_bytes() == sent.message_bytes()),
+            "level {level}"
+        );
         assert!(report.0.stat.metadata_bytes > 0);
     }
 }

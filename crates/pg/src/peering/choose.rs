@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_log_that_ends_before_what_was_committed_is_not_taken() {
         let map = map(&[0, 1, 2], &[0, 1, 2]);
-        let last_report = |info: PgInfo, epoch, version| PgInfo {
+        let committed = |info: PgInfo, epoch, version| PgInfo {
             committed_to: Version { epoch: Epoch(epoch), version },
             ..info
         };
@@ -238,23 +238,14 @@ mod tests {
             (choice.auth, choice.falls_short)
         };
         // One of two stores has lost data, or two of three.
-        assert_eq!(
-            choice(&[(0, info(5, 12, 0)), (1, last_report(info(5, 20, 0), 5, 19))]),
-            (OsdId(1), false)
-        );
-        assert_eq!(
-            choice(&[(0, info(5, 19, 0)), (1, last_report(info(5, 20, 0), 5, 19))]),
-            (OsdId(0), false)
-        );
-        let two_lie = [(0, info(5, 12, 0)), (1, info(5, 11, 0)), (2, last_report(info(5, 20, 0), 5, 19))];
+        assert_eq!(choice(&[(0, info(5, 12, 0)), (1, committed(info(5, 20, 0), 5, 19))]), (OsdId(1), false));
+        assert_eq!(choice(&[(0, info(5, 19, 0)), (1, committed(info(5, 20, 0), 5, 19))]), (OsdId(0), false));
+        let two_lie = [(0, info(5, 12, 0)), (1, info(5, 11, 0)), (2, committed(info(5, 20, 0), 5, 19))];
         assert_eq!(choice(&two_lie), (OsdId(2), false));
         // Changes committed in an older activation are in every log of a newer one, or were given up with it.
-        assert_eq!(
-            choice(&[(0, last_report(info(4, 20, 0), 4, 19)), (1, info(5, 12, 0))]),
-            (OsdId(1), false)
-        );
+        assert_eq!(choice(&[(0, committed(info(4, 20, 0), 4, 19)), (1, info(5, 12, 0))]), (OsdId(1), false));
         // A copy with an unfinished backfill knows what was committed, but has no usable log.
-        let mut half = last_report(info(5, 20, 0), 5, 19);
+        let mut half = committed(info(5, 20, 0), 5, 19);
         half.last_backfill = Position::Min;
         assert_eq!(choice(&[(0, info(5, 11, 0)), (1, info(5, 12, 0)), (2, half)]), (OsdId(1), true));
     }

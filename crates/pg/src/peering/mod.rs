@@ -46,7 +46,7 @@ pub(crate) struct Peering {
     unbroken: BTreeSet<OsdId>,
     /// No earlier activation can have served in this interval.
     is_first_activation: bool,
-    reservation: Option<MonitorRequest>,
+    monitor_request: Option<MonitorRequest>,
     /// Leases reported by other copies, with their end by this OSD's clock.
     heard: Vec<(Option<OsdId>, Steady)>,
     /// Members whose activation is not durable yet.
@@ -234,7 +234,7 @@ impl Pg {
         self.peering.prior = self.prior_set(map);
         self.peering.choice = None;
         self.peering.is_lost = false;
-        self.peering.reservation = None;
+        self.peering.monitor_request = None;
         self.set_state(State::GetInfo);
         self.ask_for_infos(true);
         self.check_infos();
@@ -315,7 +315,7 @@ impl Pg {
             let as_up = same_members(&choice.acting, wanted_primary, &map.up, map.up_primary);
             let acting = if as_up { Vec::new() } else { choice.acting.clone() };
             self.set_state(State::WaitActingChange);
-            self.reservation(MonitorRequest::PgTemp(acting));
+            self.ask_monitor(MonitorRequest::PgTemp(acting));
             return;
         }
         let max_started = choice.max_started;
@@ -505,26 +505,26 @@ impl Pg {
             self.set_state(State::WaitUpThru);
         }
         if recorded || !self.has_min_size() || Canary::ActivateWithoutUpThru.is_on() {
-            self.peering.reservation = None;
+            self.peering.monitor_request = None;
             self.activate();
-        } else if self.peering.reservation.is_none() {
-            self.reservation(MonitorRequest::UpThru(epoch));
+        } else if self.peering.monitor_request.is_none() {
+            self.ask_monitor(MonitorRequest::UpThru(epoch));
         }
     }
 
     /// Sends a request to the monitors and repeats it until it is granted.
-    pub(crate) fn reservation(&mut self, reservation: MonitorRequest) {
-        self.peering.reservation = Some(reservation);
+    pub(crate) fn ask_monitor(&mut self, request: MonitorRequest) {
+        self.peering.monitor_request = Some(request);
         self.ask_monitors_again();
     }
 
-    pub(crate) fn has_slot_request(&self) -> bool {
-        self.peering.reservation.is_some()
+    pub(crate) fn has_monitor_request(&self) -> bool {
+        self.peering.monitor_request.is_some()
     }
 
     pub(crate) fn ask_monitors_again(&mut self) {
-        if let Some(reservation) = self.peering.reservation.clone() {
-            self.out.push(Effect::Monitor(reservation));
+        if let Some(request) = self.peering.monitor_request.clone() {
+            self.out.push(Effect::Monitor(request));
             let at = self.now.plus_ms(self.config.monitor_retry_ms);
             self.timers.insert(Timer::Monitor, at);
         }

@@ -153,7 +153,7 @@ fn a_bad_definition_is_refused_with_its_fault() {
         (libvirt.replace("x86_64", "aarch64"), "must be hvm on x86"),
         (libvirt.replace("'sda'", "'vda'"), "twice"),
         (format!("<!DOCTYPE domain [<!ENTITY a SYSTEM 'other.xml'>]>{libvirt}"), "DTD"),
-        ("<domain>".repeat(100_000), "limit"),
+        ("<domain>".repeat(100_000), "too deeply nested"),
         (vmx[..vmx.len() - 4].into(), "line 32 is truncated"),
         (ovf.replace("2^20", "2^63"), "too large"),
         (ovf.replace("</Envelope>", "<VirtualSystem/></Envelope>"), "2 VMs"),
