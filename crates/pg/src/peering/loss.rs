@@ -24,11 +24,16 @@ impl Pg {
         self.given_up = epoch;
     }
 
-    pub(super) fn loss(&self, map: &PgMap, infos: &BTreeMap<OsdId, &PgInfo>) -> Loss {
-        // A copy that took part in an activation has the log of all before it, even if that never ended.
+    /// Epoch before which no interval needs a witness. A complete copy that took part in an activation has the log of
+    /// all before it, even if that activation never ended.
+    pub(super) fn witnessed_until(&self, infos: &BTreeMap<OsdId, &PgInfo>) -> Epoch {
         let activated =
             infos.values().filter(|info| !info.is_incomplete()).map(|info| info.last_epoch_started);
-        let started = activated.fold(self.info.history.last_epoch_started, Epoch::max);
+        activated.fold(self.info.history.last_epoch_started, Epoch::max)
+    }
+
+    pub(super) fn loss(&self, map: &PgMap, infos: &BTreeMap<OsdId, &PgInfo>) -> Loss {
+        let started = self.witnessed_until(infos);
         let is_checked = !Canary::ServeWithoutLostData.is_on();
         match lost_through(&self.past, started, map, infos)
             .filter(|_| is_checked && is_decided(&self.past, started, map, infos))

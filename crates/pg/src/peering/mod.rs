@@ -299,7 +299,11 @@ impl Pg {
         let choice = match self.loss(map, &infos) {
             Loss::Unaccepted => return self.fail_as_lost(),
             Loss::GivenUp => choose_from_rest(&infos, map),
-            Loss::None if without_witness(&self.past, started, map, &infos).is_some() => None,
+            Loss::None
+                if without_witness(&self.past, self.witnessed_until(&infos), map, &infos).is_some() =>
+            {
+                None
+            }
             Loss::None => choose(&infos, map),
         };
         // Changes that no available copy has may be on a disk that is down. If there is no such disk to wait

@@ -114,6 +114,12 @@ fn many_seeds() {
     );
 }
 
+/// In this seed, the primary's disk is replaced before the backfilled replica hears that its activation has ended.
+#[test]
+fn an_activated_replica_vouches_for_the_intervals_before_it() {
+    assert_eq!(run(5_789, None).err(), None);
+}
+
 #[test]
 fn the_same_seed_gives_the_same_log() {
     for seed in 0..10 {
@@ -123,7 +129,7 @@ fn the_same_seed_gives_the_same_log() {
 }
 
 /// Deliberate bugs, each with a seed that has found it, and the number of seeds of which one must.
-const CANARIES: [(Canary, u64, u64); 23] = [
+const CANARIES: [(Canary, u64, u64); 22] = [
     (Canary::ForgetUpThru, 12, 2_000),
     (Canary::AckWithOneReplicaNotDurable, 12, 2_000),
     (Canary::ReadWithoutLease, 864, 2_000),
@@ -144,8 +150,7 @@ const CANARIES: [(Canary, u64, u64); 23] = [
     (Canary::LeaveClonesOut, 1, 2_000),
     (Canary::KeepDeletedMissing, 47, 2_000),
     (Canary::TrustBases, 32, 2_000),
-    (Canary::PatchLastChangeOnly, 1, 2_000),
-    (Canary::ReplicaOutlivesLease, 2_000, 20_000),
+    (Canary::PatchLastChangeOnly, 9, 2_000),
     (Canary::ReplicaReadsUncommitted, 3_505, 8_000),
 ];
 

@@ -80,6 +80,35 @@ fn a_primary_that_is_cut_off_stops_answering_before_another_writes() {
     assert_eq!(world.answer(late).as_deref(), Some(&2u64.to_be_bytes()[..]));
 }
 
+/// Lets a client with an old map read from a replica that is cut off, after the others have written.
+fn read_from_isolated_replica(seed: u64, canary: Option<Canary>) -> Result<(), Violation> {
+    Canary::set(canary);
+    let mut world = cluster_from(seed, 3, 3, sim_config());
+    // Every other read then asks a replica, each in turn. That gives them leases.
+    world.spoils = true;
+    done(&mut world, 0, Action::Set(1));
+    for _ in 0..12 {
+        done(&mut world, 0, Action::Read);
+    }
+    world.isolate(replicas(&world)[0]);
+    done(&mut world, 0, Action::Set(2));
+    world.run_until(world.now + MS);
+    for _ in 0..6 {
+        world.request(0, 0, Action::Read);
+    }
+    world.run_until(world.now + SECOND);
+    world.settle()
+}
+
+#[test]
+fn a_replica_that_is_cut_off_stops_answering_before_the_others_write() {
+    for seed in 0..10 {
+        assert_eq!(read_from_isolated_replica(seed, None), Ok(()), "seed {seed}");
+    }
+    let with_canary = |seed| read_from_isolated_replica(seed, Some(Canary::ReplicaOutlivesLease));
+    assert!((0..10).any(|seed| with_canary(seed) == Err(Violation::NotLinearizable { object: 0 })));
+}
+
 #[test]
 fn writes_do_not_wait_for_maps_in_which_the_group_is_the_same() {
     let mut world = cluster(4, sim_config());
