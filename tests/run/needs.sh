@@ -32,9 +32,8 @@ programs_of() {
     ceph-daemons) echo ceph-mon:ceph-mon ceph-osd:ceph-osd monmaptool:ceph-base ;;
     ceph-clients | openstack) echo mmdebstrap:mmdebstrap ;;
     ceph-tests) echo xz:xz-utils ;;
-    browser) echo chromium:chromium node:nodejs npm:npm ;;
+    browser) echo chromium:chromium ;;
     installer) echo xorriso:xorriso ;;
-    javascript) echo node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     ansible) echo ansible-playbook:ansible-core openssl:openssl ;;
     managed) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
@@ -46,7 +45,7 @@ programs_of() {
   esac
 }
 
-is_known_need() { [ -n "$(programs_of "$1")" ] || [[ $1 =~ ^(promtool|schemathesis)$ ]]; }
+is_known_need() { [ -n "$(programs_of "$1")" ] || [[ $1 =~ ^(javascript|promtool|schemathesis)$ ]]; }
 
 missing_packages() {
   local pair
@@ -69,7 +68,7 @@ cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
 managed=${CAIRN_GUEST_MANAGED:-$cache/debian-12-python}
 # QEMU runs as a user of its own, who cannot enter a home directory.
 own_qemu=/var/cache/cairn-tests/qemu
-export PATH=$own_qemu/usr/bin:$PATH
+export PATH=$own_qemu/usr/bin:$cache/node/bin:$PATH
 qemu_10=/var/cache/cairn-tests/debian-13-qemu
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
@@ -93,6 +92,8 @@ advice() {
     echo "$1: sudo apt-get install --no-install-recommends $packages"
   elif [ -n "$packages" ]; then
     echo "$1: install what Debian calls $packages"
+  elif [[ $1 == browser || $1 == javascript ]] && ! has_node; then
+    echo "Node.js 26 or newer: install it from https://nodejs.org"
   else
     case $1 in
       namespace) echo "a network namespace: allow \`unshare --map-root-user --net\`, or run ./test as root" ;;
@@ -270,6 +271,13 @@ get_schemathesis() {
     cp tests/cluster/schemathesis.txt "$schemathesis/packages.txt"
 }
 
+has_node() { [[ $(node --version 2>/dev/null) =~ ^v([0-9]+) ]] && ((BASH_REMATCH[1] >= 26)); }
+
+# Debian's is too old.
+get_node() {
+  has_node || { type -P micromamba >/dev/null && micromamba create -y -q -p "$cache/node" -c conda-forge 'nodejs>=26' && hash -r; }
+}
+
 fetch_from_apt() { type -P apt-get >/dev/null && update_lists && fetch "$@"; }
 
 # Gets what a need lacks, as far as this user may. Fails if something is still missing.
@@ -283,7 +291,8 @@ provide() {
     guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/rbd.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
     promtool) [ -e "$promtool" ] || fetch_from_apt "$promtool" make_promtool ;;
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
-    browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
+    javascript) get_node ;;
+    browser) get_node && { cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser; } ;;
     package) [ -e "$debian/usr/sbin/sfdisk" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server/usr/bin/swtpm" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     managed) [ -e "$managed" ] || { is_root && fetch_from_apt "$managed" make_managed; } ;;
