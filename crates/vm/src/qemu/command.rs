@@ -131,8 +131,10 @@ fn arguments_with(
     let mut line = Line::default();
     line.add("-name", format!("guest={vm}"));
     line.add("-uuid", uuid(hardware.uuid));
-    let accel = accelerator.name();
-    let mut machine = format!("{},accel={accel}", hardware.machine);
+    // With a thread for each emulated processor, QEMU can crash when one of them unmaps a device that another uses.
+    let is_racy = accelerator == Accelerator::Tcg && hardware.cpus > 1;
+    line.add("-accel", if is_racy { "tcg,thread=single" } else { accelerator.name() });
+    let mut machine = hardware.machine.to_string();
     if let Firmware::Uefi { .. } = hardware.firmware {
         let [code, _] = uefi_files(hardware.has_secure_boot);
         let code = json!({"driver": "file", "node-name": "firmware", "filename": code, "read-only": true});
@@ -385,7 +387,8 @@ mod tests {
             assert!(is_there, "{option} {value}: {arguments:?}");
         };
         has("-uuid", "12345678-9abc-def0-1122-334455667788");
-        has("-machine", "pc-q35-7.2,accel=tcg");
+        has("-machine", "pc-q35-7.2");
+        has("-accel", "tcg");
         has("-netdev", r#""fd":"7""#);
         has("-netdev", "tcp::2222-:22");
         has("-device", r#""mac":"02:00:00:00:00:01""#);
