@@ -23,7 +23,11 @@ fn ceph_csi_deletes_a_volume_its_clone_its_snapshot_and_a_restore_in_every_order
     let cluster = ceph::cluster();
     let client = tenant(&cluster);
     client.ok(concat!("/usr/bin/python3 ", env!("CARGO_MANIFEST_DIR"), "/tests/ceph/csi.py kube vms k"));
-    soon("the tasks are done", || client.json("ceph rbd task list") == serde_json::json!([]));
+    // There are about a hundred, so on a busy machine only each one's end can have a deadline.
+    let tasks = || client.json("ceph rbd task list").as_array().unwrap().len();
+    while let left @ 1.. = tasks() {
+        soon("another task is done", || tasks() < left);
+    }
     assert_eq!(client.ok("rbd trash ls --all vms/k"), "");
     let left = client.ok("rados -p vms -N k ls");
     assert!(left.lines().all(|name| matches!(name, "rbd_directory" | "rbd_trash")), "{left}");

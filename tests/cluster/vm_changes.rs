@@ -232,10 +232,10 @@ fn a_disk_moves_to_another_pool_under_writes_and_across_a_failover() {
     };
     assert_eq!((image(&guest), &sum_of(&guest, "fast/web")), (json!("fast/web"), &sum));
     sh(guest.host, "cairn image rm vms/web");
-    guest.live("disk resize web disk0 --size 1TiB");
-    guest.sees("disks", "disk0=1048576");
+    guest.live("disk resize web disk0 --size 8TiB");
+    guest.sees("disks", "disk0=8388608");
 
-    // Now its copy takes long enough to be cut.
+    // Now its copy takes long enough to be cut, and outlasts a boot and a migration.
     let begin = |guest: &Guest| {
         let command =
             guest.host.command(&["vm", "disk", "move", "web", "disk0", "--pool", "vms"]).spawn().unwrap();
