@@ -48,7 +48,7 @@ canaries! {
     forget_missing_object: "forget-missing-object", 2;
     trim_log_too_far: "trim-log-too-far", 52;
     forget_blocklist: "forget-blocklist", 4;
-    take_lock_without_blocklist: "take-lock-without-blocklist", 25;
+    take_lock_without_blocklist: "take-lock-without-blocklist", 33;
     store_record_not_durable: "store-record-not-durable", 1;
     skip_checksum: "skip-checksum", 140;
     store_reuses_early: "store-reuses-early", 1;
@@ -91,7 +91,7 @@ canaries! {
     dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
-    no_sweep: "no-sweep", 295;
+    no_sweep: "no-sweep", 348;
     skip_position: "skip-position", 5;
     commit_after_rollback: "commit-after-rollback", 8;
     discard_keeps_bit: "discard-keeps-bit", 5;

@@ -22,7 +22,7 @@ const COMMANDS: [(&str, &str); 3] = [
 
 struct Killer<'a> {
     host: &'a Host,
-    /// Each with its demangled form.
+    /// Each with the path of its function.
     symbols: Vec<(String, String)>,
 }
 
@@ -30,7 +30,7 @@ impl Killer<'_> {
     fn new(host: &Host) -> Killer<'_> {
         let [raw, plain] = ["", "-C"].map(|option| sh(host, &format!("nm -pj {option} $(command -v cairn)")));
         let both = raw.lines().zip(plain.lines());
-        Killer { host, symbols: both.map(|(raw, plain)| (raw.to_owned(), plain.replace('>', ""))).collect() }
+        Killer { host, symbols: both.map(|(raw, plain)| (raw.to_owned(), path_of(plain))).collect() }
     }
 
     #[track_caller]
@@ -42,6 +42,18 @@ impl Killer<'_> {
         let said = sh(self.host, &gdb);
         assert!(said.contains("killed]"), "{line} has not reached {function}: {said}");
     }
+}
+
+/// Turns `<a::B>::c::<D<E>>` into `<a::B::c`.
+fn path_of(demangled: &str) -> String {
+    let mut depth = 0;
+    let without_arguments = demangled.trim_end_matches(|c| {
+        depth += i32::from(c == '>');
+        let is_argument = depth > 0;
+        depth -= i32::from(c == '<');
+        is_argument
+    });
+    without_arguments.trim_end_matches("::").replace('>', "")
 }
 
 fn images(host: &Host) -> Vec<String> {
