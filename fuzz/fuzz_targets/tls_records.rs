@@ -27,8 +27,15 @@ mod carrier {
             (rcgen::generate_simple_self_signed(["osd".into()]).unwrap(), RootCertStore::empty());
         roots.add(own.cert.der().clone()).unwrap();
         let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-        let mut client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        let mut server = ServerConfig::builder()
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let mut client = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_no_client_auth()
             .with_single_cert(vec![own.cert.into()], key)
             .unwrap();
