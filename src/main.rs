@@ -9,7 +9,6 @@ mod quoted_commands;
 mod routed_commands;
 mod version;
 
-use cairn_admin::local;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
 

@@ -4,9 +4,9 @@ mod node;
 
 use super::session::block_on;
 use super::{Context, print_line};
-use crate::local::{self, DEFAULT_DIR};
 use anyhow::{anyhow, bail};
 use cairn_conf::{LOCAL_NODES, Layout, running};
+use cairn_machine::DEFAULT_DIR;
 use cairn_node::Ended;
 use cairn_types::{EntityName, ParseEntityNameError};
 use rustix::process::Signal;
@@ -68,7 +68,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     let layout = cairn_migrate::detect::open(&context.dir(&args.dir)?)?;
     let (name, (state, pid)) = match &args.name {
         Target::Daemon(name) => {
-            local::check_known(&layout, name)?;
+            cairn_machine::check_known(&layout, name)?;
             (name.to_string(), act(&layout, name)?)
         }
         Target::Node(name) => (name.to_string(), node::act(&layout, name, &command, act)?),
@@ -111,6 +111,6 @@ fn signal(
 }
 
 fn not_running(layout: &Layout, name: &EntityName) -> anyhow::Error {
-    let dir = local::dir_option(layout.dir());
+    let dir = cairn_machine::dir_option(layout.dir());
     anyhow!("{name} is not running; start it with `cairn dev start {name}{dir}`")
 }

@@ -2,9 +2,9 @@
 
 use super::session::block_on;
 use super::{Context, Format, print, print_json};
-use crate::local::{self, DEFAULT_DIR};
 use anyhow::{Context as _, ensure};
 use cairn_conf::{Layout, running};
+use cairn_machine::DEFAULT_DIR;
 use cairn_node::{Ended, stop_all, up_pid_file};
 use cairn_types::EntityName;
 use rustix::process::Signal;
@@ -27,7 +27,7 @@ pub struct Args {
 
 /// Stops all daemons of the cluster.
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open_any_release(&context.dir(&args.dir)?)?;
+    let layout = cairn_machine::open_any_release(&context.dir(&args.dir)?)?;
     let ended = block_on(stop(&layout))?;
     end_up(&layout).context("cannot stop `cairn up` of this directory; press Ctrl-C in its terminal")?;
     let killed: Vec<String> =
@@ -36,7 +36,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         let stopped: Vec<String> = ended.iter().map(|(name, _)| name.to_string()).collect();
         return print_json(&json!({"dir": layout.dir(), "stopped": stopped, "killed": killed}));
     }
-    let (dir, start) = (layout.dir().display(), local::start_command(&layout));
+    let (dir, start) = (layout.dir().display(), cairn_machine::start_command(&layout));
     match ended.len() {
         0 => print(&format!("No daemon of {dir} was running.\n"))?,
         1 => print(&format!("Stopped 1 daemon of {dir}. Start it again with `{start}`.\n"))?,
@@ -52,7 +52,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
 pub async fn stop(layout: &Layout) -> anyhow::Result<Vec<(EntityName, Ended)>> {
     let nodes = layout.local_nodes();
     if !nodes.is_empty() {
-        local::nodes::stop(&nodes, super::daemon::stopping::asked_to()?).await?;
+        cairn_machine::nodes::stop(&nodes, super::daemon::stopping::asked_to()?).await?;
     }
     Ok(stop_all(layout).await?)
 }

@@ -3,12 +3,12 @@
 use super::output::columns;
 use super::session::block_on;
 use super::{Context, Format, act, print, print_json};
-use crate::local::DEFAULT_DIR;
-use crate::local::opener::RecoveryArg;
-use crate::local::unlock::unlock_all;
 use anyhow::{bail, ensure};
 use cairn_admin::Call;
 use cairn_admin::actions::encryption::{Convert, KeyProtection, NEEDS_MACHINES, Protect, Unprotect};
+use cairn_machine::DEFAULT_DIR;
+use cairn_machine::opener::RecoveryArg;
+use cairn_machine::unlock::unlock_all;
 use cairn_mon_api::NodeInfo;
 use cairn_mon_api::keys::{KeyMap, KeyState, Protection};
 use cairn_types::{OsdId, OsdMap};

@@ -1,11 +1,11 @@
 //! The cluster that the command line selects.
 
 use super::Context;
-use crate::local::{self, DEFAULT_DIR};
 use anyhow::bail;
 use cairn_admin::Admin;
 pub use cairn_admin::session::*;
 use cairn_conf::{CONF_ENV, ClientConf, find};
+use cairn_machine::DEFAULT_DIR;
 use cairn_mon_client::MonClient;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ impl Context {
 
     /// The directory that `--dir` and `--conf` select. It is never that of another cluster than the one of `--conf`.
     pub fn dir(&self, dir: &Path) -> anyhow::Result<PathBuf> {
-        let (is_default, usual) = (dir == Path::new(DEFAULT_DIR), local::open_any_release(dir).ok());
+        let (is_default, usual) = (dir == Path::new(DEFAULT_DIR), cairn_machine::open_any_release(dir).ok());
         let env = std::env::var_os(CONF_ENV)
             .map(PathBuf::from)
             .filter(|path| path.exists() && is_default && usual.is_none());

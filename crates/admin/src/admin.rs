@@ -9,6 +9,7 @@ use crate::{Action, Call, Refused, progress, sentence};
 use anyhow::Context as _;
 use cairn_client::{Client, ClientError, ClientOptions, Pool};
 use cairn_conf::{ClientConf, Layout};
+use cairn_machine::nodes;
 use cairn_mon_api::activity::STOPPED;
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::rights::{Grant, Path, Right};
@@ -232,7 +233,22 @@ impl Admin {
     /// The directory of the cluster, if it is one of `cairn up` on this machine. No agent manages its OSDs.
     pub(crate) fn layout_of_up(&self) -> Option<Layout> {
         let (Asker::Local(conf) | Asker::Remote(_, Some(conf))) = &self.asker else { return None };
-        conf.parent().map(Layout::new).filter(crate::local::nodes::is_of_up)
+        conf.parent().map(Layout::new).filter(nodes::is_of_up)
+    }
+
+    /// Makes sure that the cluster has a node for a new VM.
+    pub(crate) async fn require_node(&self) -> anyhow::Result<()> {
+        if !self.mon().nodes().await?.nodes.is_empty() {
+            return Ok(());
+        }
+        match self.layout() {
+            Ok(cluster) if nodes::is_of_up(&cluster) => {
+                nodes::start_all(&self.session, &cluster, nodes::foreground(&cluster)?).await
+            }
+            _ => anyhow::bail!(
+                "this cluster has no nodes for VMs: start them with `cairn up --detach --nodes` on its machine"
+            ),
+        }
     }
 
     pub(crate) fn mon(&self) -> &MonClient {

@@ -12,7 +12,6 @@
 //! | what needs an image or a pool | [`dependants`] |
 //! | what commands and the API show | [`document`], [`versions`], [`placed`], [`forecast`], [`table`] |
 //! | work of many steps, and work for a machine | [`job`], [`task`], [`progress`] |
-//! | the directory of a cluster on this machine | [`local`] |
 //! | names, sizes and times as people write them | [`name`], [`text`] |
 
 mod action;
@@ -25,7 +24,6 @@ mod cloud_config;
 mod copying;
 pub mod dependants;
 pub mod document;
-mod error;
 pub mod forecast;
 pub mod freeze;
 mod holes;
@@ -33,23 +31,17 @@ pub mod host;
 mod io;
 pub mod job;
 mod last_replicas;
-pub mod local;
 pub mod name;
 pub mod passwords;
 pub mod placed;
-pub mod progress;
-pub mod session;
-pub mod stopping;
-pub mod table;
-pub mod task;
-pub mod text;
-mod units;
 mod value_type;
 pub mod versions;
 pub mod vm;
 
 pub use action::{Action, Done};
 pub use admin::{Admin, Caller};
+use cairn_command::error;
+pub use cairn_command::{progress, session, stopping, table, task, text};
 pub use call::Call;
 pub use error::{Refused, is_fault, sentence};
 pub use holes::forbids_pruning;

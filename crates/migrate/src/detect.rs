@@ -1,8 +1,8 @@
 //! Directories of release 8da68bb, which only `cairn upgrade --from-dir DIR` reads.
 
 use anyhow::{Context, bail};
-use cairn_admin::local::open_any_release;
 use cairn_conf::{DaemonConf, Layout, Role};
+use cairn_machine::open_any_release;
 use cairn_types::ShellWord;
 use std::path::{Path, PathBuf};
 

@@ -1,23 +1,13 @@
 //! The bodies of the fuzz targets `host_tools` and `guest_agent`.
 
-use crate::host::bridges::{network::Network, plan};
 use crate::host::firewall::{Firewall, Ip};
 
-/// Reads any bytes as the output of ip, nft, iptables and QEMU, and as a network configuration. That must end without a panic.
+/// Reads any bytes as the output of nft, iptables and QEMU. That must end without a panic.
 pub fn host_tools(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     Firewall::from_nft(&text).drops("br0", Ip::V6, true);
     Firewall::from_iptables(&text, Ip::V4).drops("br0", Ip::V4, true);
     crate::host::probe::features(&text);
-    crate::host::netconf::edit_any(&text);
-    for network in [&text, "[]"].into_iter().flat_map(|links| Network::parse(links, &text, &text)) {
-        network.interfaces();
-        network.routes("e0", "br0");
-        let _ = (
-            plan::create(&network, "br1", &plan::Bridge::on("e0")),
-            plan::remove(&network, "br0", &plan::Bridge::on("p0")),
-        );
-    }
     if let Some(state @ [_, ..]) = crate::tpm::state::decode(bytes) {
         assert!(bytes.starts_with(&crate::tpm::state::encode(state)));
     }

@@ -2,9 +2,9 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::DEFAULT_DIR;
 use anyhow::bail;
 use cairn_conf::{NodeConf, read_ca};
+use cairn_machine::DEFAULT_DIR;
 use cairn_node::authority::{left_behind, publish_ca};
 use serde_json::json;
 use std::path::PathBuf;

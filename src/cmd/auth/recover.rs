@@ -2,9 +2,9 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::DEFAULT_DIR;
 use anyhow::{Context as _, bail};
 use cairn_conf::{NodeConf, read_ca};
+use cairn_machine::DEFAULT_DIR;
 use cairn_net::JoinToken;
 use cairn_node::NodeError;
 use cairn_node::authority::{recover, recover_from, restore_key};

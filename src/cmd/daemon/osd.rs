@@ -1,7 +1,7 @@
 //! Runs an OSD.
 
-use cairn_admin::local::{locate, unlock};
 use cairn_conf::{DaemonConf, Layout, NodeConf, OsdConf};
+use cairn_machine::{locate, unlock};
 use cairn_net::Identity;
 use cairn_osd::core::StopReason;
 use cairn_osd::daemon::{self, Machine, OsdError, OsdOptions};
@@ -24,7 +24,7 @@ pub async fn run(
         cluster: conf.at(own.cluster_listen),
         ..OsdOptions::new(identity, &own.store, super::monitors(conf))
     };
-    let memory = crate::local::store::memory(own);
+    let memory = cairn_machine::store::memory(own);
     tracing::info!(mib = memory.total_bytes() >> 20, "memory target");
     if memory.target_bytes.is_some_and(|target| target < memory.total_bytes()) {
         tracing::warn!("memory_target_bytes is less than this OSD needs; raise it in daemon.toml");

@@ -3,9 +3,9 @@
 use super::{Act, Command};
 use crate::cmd::daemon::stopping::asked_to;
 use crate::cmd::session::{Session, block_on};
-use crate::local::{dir_option, nodes};
 use anyhow::{Context, ensure};
 use cairn_conf::{ClientConf, Layout, running};
+use cairn_machine::{dir_option, nodes};
 use cairn_node::node_pid_file;
 use rustix::process::Signal;
 

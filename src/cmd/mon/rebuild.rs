@@ -3,10 +3,10 @@
 use crate::cmd::osd::parse_osd;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_line};
-use crate::local::rebuild::{Confirm, rebuild};
-use crate::local::{DEFAULT_DIR, dir_option};
 use anyhow::bail;
 use cairn_conf::NodeConf;
+use cairn_machine::rebuild::{Confirm, rebuild};
+use cairn_machine::{DEFAULT_DIR, dir_option};
 use cairn_types::OsdId;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};

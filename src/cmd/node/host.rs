@@ -2,9 +2,9 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::DEFAULT_DIR;
 use anyhow::Context as _;
 use cairn_admin::host::{self, LINES_MAX};
+use cairn_machine::DEFAULT_DIR;
 use cairn_types::HostName;
 use std::path::PathBuf;
 

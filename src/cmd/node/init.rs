@@ -3,11 +3,11 @@
 use super::{MachineArgs, begin, check, guess, is_usual, option};
 use crate::cmd::Context;
 use crate::cmd::session::block_on;
-use crate::local::device::random_uuid;
-use crate::local::genesis::found_protected;
-use crate::local::machine::Machine;
-use cairn_admin::local::revive::Revival;
 use cairn_conf::{DaemonPlan, Layout, NodeConf, NodePlan, create_node};
+use cairn_machine::device::random_uuid;
+use cairn_machine::genesis::found_protected;
+use cairn_machine::machine::Machine;
+use cairn_machine::revive::Revival;
 use cairn_net::{ClusterCa, Validity};
 use cairn_store::keys::RecoveryKey;
 use cairn_types::{EntityKind, Fsid, ShellWord};

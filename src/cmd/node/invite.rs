@@ -2,9 +2,9 @@
 
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, text};
-use crate::local::DEFAULT_DIR;
 use anyhow::bail;
 use cairn_conf::NodeConf;
+use cairn_machine::DEFAULT_DIR;
 use cairn_node::authority::invitation;
 use serde_json::json;
 use std::path::PathBuf;

@@ -3,9 +3,9 @@
 use super::{MachineArgs, begin, check, guess};
 use crate::cmd::Context;
 use crate::cmd::session::{Session, block_on};
-use crate::local::machine::Machine;
 use anyhow::bail;
 use cairn_conf::{ClientConf, CreateError, DaemonPlan, Layout, NodeConf, NodePlan, create_node};
+use cairn_machine::machine::Machine;
 use cairn_mon_api::Query;
 use cairn_mon_client::CallError;
 use cairn_net::JoinToken;

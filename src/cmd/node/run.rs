@@ -3,10 +3,10 @@
 use crate::cmd::daemon::log;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
-use crate::local::{self, DEFAULT_DIR};
 use anyhow::Context as _;
 use cairn_agent::member::{self, RunningVms};
 use cairn_conf::Layout;
+use cairn_machine::DEFAULT_DIR;
 use cairn_node::reload::Reload;
 use cairn_node::{End, Service, systemd};
 use serde_json::json;
@@ -58,7 +58,7 @@ pub async fn serve(layout: &Layout, begun: impl FnOnce() -> anyhow::Result<()>) 
         let how = end(signals, vms, reload).await;
         if how == End::StopDaemons && layout.local_cluster().is_some() {
             // No machine is switched off that would end them.
-            local::nodes::signal_vms(layout, rustix::process::Signal::KILL);
+            cairn_machine::nodes::signal_vms(layout, rustix::process::Signal::KILL);
         }
         how
     };

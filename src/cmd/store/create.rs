@@ -1,7 +1,7 @@
 //! `cairn store create`.
 
 use super::{Format, print, print_json, table, text};
-use crate::local::device::{make, random_uuid};
+use cairn_machine::device::{make, random_uuid};
 use cairn_store::CreateOptions;
 use cairn_store::limits::BLOCK_BYTES;
 use cairn_types::Fsid;

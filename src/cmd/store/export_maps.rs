@@ -23,7 +23,7 @@ pub struct Args {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let key = key_for_tool(context, &args.device, &args.recovery)?;
-    let maps = crate::local::exported::of_disk(&args.device, key.as_ref())?;
+    let maps = cairn_machine::exported::of_disk(&args.device, key.as_ref())?;
     let (file, path) = (NewFile::create(&args.file)?, args.file.display());
     file.file().write_all(&maps.encode()).with_context(|| format!("cannot write {path}"))?;
     file.publish(Existing::Keep)?;

@@ -20,7 +20,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let share = crate::local::opener::share_of(&args.device)?;
+    let share = cairn_machine::opener::share_of(&args.device)?;
     let (file, path) = (NewFile::create(&args.file)?, args.file.display());
     file.file().write_all(&share).with_context(|| format!("cannot write {path}"))?;
     file.publish(Existing::Keep)?;

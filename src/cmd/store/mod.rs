@@ -7,9 +7,9 @@ mod export_share;
 mod fsck;
 mod info;
 
-use crate::local::device::{about, open};
-use crate::local::opener::RecoveryArg;
-use crate::local::unlock;
+use cairn_machine::device::{about, open};
+use cairn_machine::opener::RecoveryArg;
+use cairn_machine::unlock;
 
 use super::{Context, Format, ignore_broken_pipe, print, print_json, table, text};
 use cairn_store::keys::DiskKey;
@@ -52,6 +52,6 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
 /// The key of a protected store.
 fn key_for_tool(context: &Context, device: &Path, recovery: &RecoveryArg) -> anyhow::Result<Option<DiskKey>> {
     // These commands also work without any cluster.
-    let dir = context.dir(Path::new(crate::local::DEFAULT_DIR)).ok();
+    let dir = context.dir(Path::new(cairn_machine::DEFAULT_DIR)).ok();
     unlock::key_for_tool(dir.as_deref(), device, recovery)
 }

@@ -1,7 +1,7 @@
 //! Watches the daemons of a cluster that runs in the foreground.
 
 use super::bring_up::Daemons;
-use crate::local::dir_option;
+use cairn_machine::dir_option;
 use std::collections::BTreeSet;
 use std::future::Future;
 

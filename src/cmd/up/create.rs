@@ -1,10 +1,10 @@
 //! Creates the directory of a new cluster.
 
 use super::Args;
-use crate::local::device::random_uuid;
-use crate::local::genesis::found_at;
 use anyhow::bail;
 use cairn_conf::{ClusterPlan, Layout, create_cluster};
+use cairn_machine::device::random_uuid;
+use cairn_machine::genesis::found_at;
 use cairn_types::{EntityKind, Fsid, Level};
 use std::time::SystemTime;
 

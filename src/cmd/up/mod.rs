@@ -3,8 +3,8 @@
 //! | behaviour | module |
 //! |---|---|
 //! | creating the directory of a new cluster | `create` |
-//! | starting the daemons, and the one-time set-up of a new cluster | `cairn_admin::local::bring_up` |
-//! | waiting for HEALTH_OK, with a progress line | `cairn_admin::local::settle` |
+//! | starting the daemons, and the one-time set-up of a new cluster | `cairn_machine::bring_up` |
+//! | waiting for HEALTH_OK, with a progress line | `cairn_machine::settle` |
 //! | watching the daemons until Ctrl-C | `attend` |
 
 mod attend;
@@ -12,10 +12,10 @@ mod create;
 
 use super::session::{Session, block_on};
 use super::{Context, Format, print, print_json, text, versions};
-use crate::local::{self, DEFAULT_DIR, bring_up, settle};
 use anyhow::bail;
 use bring_up::Daemons;
 use cairn_conf::{ClientConf, Layout, PidFile, running};
+use cairn_machine::{DEFAULT_DIR, bring_up, settle};
 use cairn_node::authority::renew_here;
 use cairn_node::{all_running, node_pid_file, up_pid_file};
 use cairn_types::Level;
@@ -77,7 +77,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
     let running = all_running(&layout)?;
     let all = layout.daemons()?;
     if !running.is_empty() && !args.detach {
-        let dir = local::dir_option(&args.dir);
+        let dir = cairn_machine::dir_option(&args.dir);
         let names = running.iter().map(|(name, _)| name.to_string()).collect::<Vec<_>>().join(", ");
         if running.len() == all.len() {
             bail!(
@@ -145,10 +145,11 @@ async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) 
     // An existing cluster gets no nodes and keys that nobody has asked for.
     let is_new = session.mon.osd_map().await?.osds.is_empty();
     bring_up::osds_and_mgrs(&session, daemons, args.no_encryption).await?;
-    if local::nodes::is_of_up(layout)
+    if cairn_machine::nodes::is_of_up(layout)
         && (args.nodes || is_new && !args.detach || !layout.local_nodes().is_empty())
     {
-        let started = local::nodes::start_all(&session, layout, (!args.detach).then(std::process::id)).await;
+        let started =
+            cairn_machine::nodes::start_all(&session, layout, (!args.detach).then(std::process::id)).await;
         if let Err(error) = started {
             super::progress::note(&format!("the storage starts, but VMs may not run: {error:#}"));
         }
@@ -206,7 +207,7 @@ fn say(context: &Context, args: &Args, layout: &Layout, up: &Up) -> anyhow::Resu
     let stop = if !args.detach {
         "Stop it with Ctrl-C.".to_owned()
     } else {
-        format!("Stop it with `cairn down{}`.", local::dir_option(&args.dir))
+        format!("Stop it with `cairn down{}`.", cairn_machine::dir_option(&args.dir))
     };
     out += &format!(
         "Next:\n{conf}  cairn status\n  cairn ui\n  cairn image create vms/disk1 --size 10GiB\n  \

@@ -49,7 +49,7 @@ impl Action for Restore {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (name, new) = (&self.name, self.new.as_ref().unwrap_or(&self.name));
-        crate::local::nodes::require(admin).await?;
+        admin.require_node().await?;
         let (folder, backup) =
             Selection::of(admin, name, self.backup).await?.newest(&self.place.open(admin).await?, name)?;
         let (reader, id) = (folder.reader()?, backup.id);

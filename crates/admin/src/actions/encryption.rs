@@ -3,8 +3,8 @@
 use super::node::job_on;
 use super::prelude::*;
 use crate::job;
-use crate::local::adopt::machine_of;
 use crate::vm::backup_key;
+use cairn_machine::adopt::machine_of;
 use cairn_mon_api::keys::{
     BASIC_LEVEL, BeginBasic, HOLDERS_MIN, KeyCommand, KeyMap, KeyPolicy, KeyState, Protection,
 };
@@ -98,7 +98,7 @@ pub(super) async fn erase_key(admin: &Admin, osd: OsdId, keys: &KeyMap, map: &Os
     let Some(state) = keys.state(map, osd) else { return String::new() };
     let erase = async {
         if let Some(layout) = admin.layout_of_up() {
-            return crate::local::erase::key(&admin.session, &layout, osd).await;
+            return cairn_machine::erase::key(&admin.session, &layout, osd).await;
         }
         let node = machine_of(map, osd).context("its machine is not known")?;
         anyhow::ensure!(map.levels.cluster >= BASIC_LEVEL, "that needs `cairn upgrade finish`");

@@ -1,9 +1,9 @@
 //! Adds and removes monitors.
 
 use super::prelude::*;
-use crate::local::{DEFAULT_DIR, mon};
 use crate::session::Session;
 use cairn_conf::{ClientConf, Layout};
+use cairn_machine::{DEFAULT_DIR, mon};
 use cairn_mon_api::MonCommand;
 use cairn_types::{EntityKind, EntityName, Fsid, MonMap, MonStep};
 use std::path::{Path, PathBuf};

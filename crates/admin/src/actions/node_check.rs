@@ -210,7 +210,7 @@ impl Action for Check {
         admin.require(VMS, None)?;
         admin.require(POOLS, Some(&self.pool))?;
         admin.pool(&self.pool).await?;
-        crate::local::nodes::require(admin).await?;
+        admin.require_node().await?;
         let mut machines = reports(admin).await?;
         machines.retain(|it| it.report.as_ref().is_none_or(|report| report.best_cpu.is_some()));
         anyhow::ensure!(!machines.is_empty(), "no machine can run VMs: install qemu-system-x86");

@@ -5,11 +5,11 @@ use super::node::{begin, job_on};
 use super::osd::parse_osd;
 use super::prelude::*;
 use crate::document::machines::machines;
-use crate::local::DEFAULT_DIR;
-use crate::local::osd::{NewOsd, create};
-use crate::local::shared_disk;
 use crate::{Refused, job, task};
 use cairn_conf::Layout;
+use cairn_machine::DEFAULT_DIR;
+use cairn_machine::osd::{NewOsd, create};
+use cairn_machine::shared_disk;
 use cairn_mon_api::{NewDisk, Output, SharedDisk, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
@@ -109,7 +109,7 @@ impl Action for Create {
             _ => None,
         };
         let made = async |osd: OsdId| {
-            crate::local::bring_up::wait_until_serving(&admin.session, osd).await?;
+            cairn_machine::bring_up::wait_until_serving(&admin.session, osd).await?;
             let text = match &shared {
                 Some(SharedDisk { path, count, .. }) => {
                     format!("{count} OSDs are made on {path}, and running. The first is {osd}.")
@@ -339,7 +339,7 @@ pub struct Adopt {
     #[arg(long, value_name = "NAME", conflicts_with_all = ["dir", "recovery_key", "unlock_with"])]
     node: Option<HostName>,
     #[command(flatten)]
-    recovery: crate::local::opener::RecoveryArg,
+    recovery: cairn_machine::opener::RecoveryArg,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -367,7 +367,7 @@ impl Action for Adopt {
             let layout = admin.layout()?;
             let opener = self.recovery.read()?;
             return adopted(
-                crate::local::adopt::adopt(&admin.session, &layout, self.device.as_ref(), None, &opener)
+                cairn_machine::adopt::adopt(&admin.session, &layout, self.device.as_ref(), None, &opener)
                     .await?,
             );
         };

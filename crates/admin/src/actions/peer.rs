@@ -3,10 +3,10 @@
 use super::prelude::*;
 use crate::call::Hidden;
 use crate::dependants::{if_allowed, is_forbidden};
-use crate::local::DEFAULT_DIR;
 use crate::session::reach;
 use cairn_client::{Client, Pool};
 use cairn_conf::ClientConf;
+use cairn_machine::DEFAULT_DIR;
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::schedules::{Destination, Peer};
 use cairn_mon_api::{AuthCommand, Query, Reading, ScheduleCommand};

@@ -1,9 +1,9 @@
 //! The work of a job in a cluster of `cairn up`, whose OSDs are files in one directory and have no agent.
 
-use crate::local::osd::{NewOsd, create, remove};
 use crate::session::Session;
 use anyhow::bail;
 use cairn_conf::Layout;
+use cairn_machine::osd::{NewOsd, create, remove};
 use cairn_mon_api::{NewDisk, Work};
 use cairn_node::plan::Job;
 use cairn_types::HostName;

@@ -29,7 +29,7 @@ fn sources(layout: &Layout, node: &HostName) -> BTreeMap<String, Source> {
             Some((file.file_name().to_str()?.strip_suffix(".log")?.to_owned(), Source::File(file.path())))
         })
         .collect();
-    if cairn_admin::local::is_service(layout.dir()) {
+    if cairn_machine::is_service(layout.dir()) {
         let parts = [(AGENT, "--unit=cairn"), ("system", "--system"), ("kernel", "--dmesg")];
         all.extend(parts.map(|(name, option)| (name.to_owned(), Source::Journal(option))));
     }
@@ -77,7 +77,7 @@ pub async fn read(
                 "--output=short-iso",
                 &format!("--lines={lines}"),
             ];
-            cairn_vm::program_output("journalctl", "systemd", &arguments, String::new()).await?
+            cairn_vm::program::output("journalctl", "systemd", &arguments, String::new()).await?
         }
     };
     Ok(Log { source, sources, lines: last_lines(&text, lines as usize) })

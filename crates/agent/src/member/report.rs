@@ -1,11 +1,11 @@
 //! What this machine reports about itself.
 
 use super::addresses::unreachable;
-use cairn_admin::local::disks::Disks;
 use cairn_conf::Layout;
+use cairn_machine::disks::Disks;
+use cairn_machine::network::bridges::Bridges;
 use cairn_mon_api::NodeReport;
 use cairn_types::SocketAddrs;
-use cairn_vm::host::bridges::Bridges;
 use tokio::runtime::Handle;
 
 /// Makes one report after the other.

@@ -1,8 +1,8 @@
 //! Whether this machine's default gateways and name servers work.
 
+use cairn_machine::network::bridges::Bridges;
 use cairn_mon_api::network_edit::Settings;
-use cairn_vm::host::bridges::Bridges;
-use cairn_vm::program_output;
+use cairn_vm::program;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
@@ -33,7 +33,7 @@ async fn send(to: SocketAddr, bytes: &[u8]) -> io::Result<UdpSocket> {
 
 async fn is_neighbour(gateway: IpAddr, link: u32) -> anyhow::Result<bool> {
     let ip = async |verb| {
-        program_output(
+        program::output(
             "ip",
             "iproute2",
             &["-j", "neighbour", verb, "to", &gateway.to_string()],

@@ -5,14 +5,14 @@ use super::guests;
 use super::vms::Act;
 use anyhow::Context;
 use cairn_admin::job;
-use cairn_admin::local::bring_up::create_first_pool;
-use cairn_admin::local::mon::{add, remove};
-use cairn_admin::local::opener::Opener;
-use cairn_admin::local::osd::{self, NewOsd};
-use cairn_admin::local::shared_disk;
-use cairn_admin::local::{check_known, erase};
 use cairn_admin::session::Session;
 use cairn_conf::{Layout, NodeConf};
+use cairn_machine::bring_up::create_first_pool;
+use cairn_machine::mon::{add, remove};
+use cairn_machine::opener::Opener;
+use cairn_machine::osd::{self, NewOsd};
+use cairn_machine::shared_disk;
+use cairn_machine::{check_known, erase};
 use cairn_mon_api::{MonCommand, NewDisk, Output, Request, VmAction, Work};
 use cairn_node::core::member::Duty;
 use cairn_node::plan::{EncryptOsds, Reboot, ReplaceOsd, RestartNode, STALLED_MAX};
@@ -81,17 +81,11 @@ impl Machine {
             }
             Work::AdoptOsd(path) => {
                 let host = Some(self.node.name.clone());
-                return cairn_admin::local::adopt::adopt(
-                    session,
-                    layout,
-                    path.as_ref(),
-                    host,
-                    &Opener::default(),
-                )
-                .await
-                .map(Output::Osd);
+                return cairn_machine::adopt::adopt(session, layout, path.as_ref(), host, &Opener::default())
+                    .await
+                    .map(Output::Osd);
             }
-            Work::EncryptOsd(osd) => cairn_admin::local::encrypt::encrypt(session, layout, osd, told).await?,
+            Work::EncryptOsd(osd) => cairn_machine::encrypt::encrypt(session, layout, osd, told).await?,
             Work::EncryptOsds(allows_degraded) => {
                 job::steps(session, &mut EncryptOsds::new(allows_degraded), command, told).await?;
             }
@@ -182,7 +176,7 @@ impl Machine {
             }
             Duty::RetireMonitor => {
                 let own = node.entity(EntityKind::Mon);
-                cairn_admin::local::mon::retire(session, layout, &own).await?;
+                cairn_machine::mon::retire(session, layout, &own).await?;
                 tracing::info!(%own, "monitor removed, since a better placed one has joined");
             }
             Duty::CreatePool { hosts } => create_first_pool(session, hosts as u64).await?,

@@ -1,8 +1,8 @@
 //! `cairn bench recovered`: the progress of recovery, far more often than OSDs report it to the mgr.
 
 use super::machines::Machines;
-use cairn_admin::session::block_on;
 use cairn_client::{Client, ClientOptions};
+use cairn_command::session::block_on;
 use std::io::Write;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The result of a run, as a JSON document and as text.
 
 use super::hardware::{Bound, Disk, Link};
-use cairn_admin::table::columns;
-use cairn_admin::text;
 use cairn_client::bench::Latency;
+use cairn_command::table::columns;
+use cairn_command::text;
 use cairn_types::{Fsid, OsdId, Timestamp};
 use serde::Serialize;
 use std::fmt::Write;

@@ -3,7 +3,7 @@
 
 use super::hardware::{Disk, Link};
 use super::report::{Report, Row, mb, number};
-use cairn_admin::text;
+use cairn_command::text;
 use std::fmt::Write;
 
 const WIDTH: f64 = 920.0;

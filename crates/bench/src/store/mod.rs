@@ -8,8 +8,8 @@ mod sparse;
 mod workload;
 
 use anyhow::{Context, bail};
-use cairn_admin::local::device::{about, make, open, random_uuid};
-use cairn_admin::text;
+use cairn_command::text;
+use cairn_machine::device::{about, make, open, random_uuid};
 use cairn_store::device::file::{Access, FileDevice, QueueKind};
 use cairn_store::device::sim::SplitMix64;
 use cairn_store::device::{AlignedBuf, BlockingDevice};

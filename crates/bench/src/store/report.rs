@@ -1,7 +1,7 @@
 //! The rows of the report and the ratios computed from them.
 
 use super::workload::{Goal, Workload};
-use cairn_admin::text;
+use cairn_command::text;
 use cairn_store::engine::Counters;
 use serde::Serialize;
 use std::collections::BTreeMap;

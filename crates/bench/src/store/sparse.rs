@@ -1,7 +1,7 @@
 //! Measures the memory that a store needs for a very large number of objects.
 
 use super::load::{Content, OBJECT_BYTES, Request, SMALL_BYTES, numbers_in, object, run, settle};
-use cairn_admin::text;
+use cairn_command::text;
 use cairn_store::device::file::QueueKind;
 use cairn_store::device::sim::SplitMix64;
 use cairn_store::{Edit, Op, OpenOptions, ReadRequest, Store, Transaction};

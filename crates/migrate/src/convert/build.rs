@@ -4,18 +4,18 @@ use super::copy::copy_pool;
 use super::survey::{NewOsd, Old, Survey};
 use crate::reader::{OsdMap, Pool};
 use anyhow::{Context, ensure};
-use cairn_admin::local::bring_up::{Daemons, osds_and_mgrs};
-use cairn_admin::local::device::random_uuid;
-use cairn_admin::local::genesis::found_monitors;
-use cairn_admin::local::machine::Machine;
-use cairn_admin::local::settle::wait_for_quorum;
-use cairn_admin::progress;
-use cairn_admin::session::Session;
-use cairn_admin::session::{OPERATION_TIMEOUT, options_of};
 use cairn_client::Client;
+use cairn_command::progress;
+use cairn_command::session::Session;
+use cairn_command::session::{OPERATION_TIMEOUT, options_of};
 use cairn_conf::{
     ClientConf, ClusterPlan, DaemonPlan, Layout, create_cluster, create_daemon, free_ports, read_ca,
 };
+use cairn_machine::bring_up::{Daemons, osds_and_mgrs};
+use cairn_machine::device::random_uuid;
+use cairn_machine::genesis::found_monitors;
+use cairn_machine::machine::Machine;
+use cairn_machine::settle::wait_for_quorum;
 use cairn_mon_api::{OsdCommand, PoolCommand, PoolSetting, Request};
 use cairn_mon_client::MonClient;
 use cairn_net::Validity;

@@ -14,11 +14,11 @@ mod work_dir;
 
 use crate::detect::{self, Places};
 use anyhow::{Context as _, bail};
-use cairn_admin::local::{dir_option, start_command};
-use cairn_admin::session::block_on;
-use cairn_admin::text;
-use cairn_admin::text::counted;
+use cairn_command::session::block_on;
+use cairn_command::text;
+use cairn_command::text::counted;
 use cairn_conf::{Layout, running};
+use cairn_machine::{dir_option, start_command};
 use cairn_node::{all_running, node_pid_file, up_pid_file};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt;
@@ -93,7 +93,7 @@ pub fn run(dir: &Path, yes: bool) -> anyhow::Result<(String, serde_json::Value)>
     block_on(build::build(&new, &old, &survey)).map_err(|error| {
         anyhow::anyhow!(
             "cannot convert {name}, which is unchanged: {}; see the logs in {}, then run this command again",
-            cairn_admin::sentence(&error),
+            cairn_command::error::sentence(&error),
             new.log_dir().display()
         )
     })?;

@@ -3,8 +3,8 @@
 use crate::reader::image::{self, DIRECTORY, HEADER_PREFIX, Header, ID_PREFIX};
 use crate::reader::{Cluster, Entry, Object, ObjectName, PoolReader};
 use anyhow::{Context, bail};
-use cairn_admin::progress;
 use cairn_client::image::data_ranges;
+use cairn_command::progress;
 use cairn_conf::{DaemonConf, Layout, Role};
 use cairn_types::{OsdId, Weight};
 use std::collections::{BTreeMap, BTreeSet};
@@ -252,7 +252,7 @@ impl Survey {
                 (bytes + bytes / 2 + DAEMON_BYTES).next_multiple_of(DAEMON_BYTES).max(STORE_BYTES_MIN);
             if osd.store_bytes < least {
                 osd.store_bytes = least;
-                let size = cairn_admin::text::size(least);
+                let size = cairn_command::text::size(least);
                 self.notes
                     .push(format!("the store of {} grows to {size}, which the new format needs", osd.id));
             }

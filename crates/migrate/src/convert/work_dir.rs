@@ -8,7 +8,7 @@
 
 use crate::detect::Places;
 use anyhow::{Context, bail};
-use cairn_admin::session::{block_on, now_ms};
+use cairn_command::session::{block_on, now_ms};
 use cairn_conf::Layout;
 use std::fs::{self, File, TryLockError};
 use std::io;

@@ -1,10 +1,8 @@
 //! The machine under the guests. Its owner reloads firewalls, restarts networks and removes packages at any time, so the node
 //! agent keeps checking it, and repairs what belongs to cairn.
 
-pub mod bridges;
 pub(crate) mod devices;
 pub(crate) mod firewall;
-pub(crate) mod netconf;
 mod ports;
 pub(crate) mod probe;
 pub(crate) mod processor;

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// Beginning of the names of all ports.
-pub(crate) const PREFIX: &str = "cvm";
+pub const PREFIX: &str = "cvm";
 /// Entries are renewed when they have less time left than this.
 const RENEW_BEFORE: Duration = Duration::from_secs(1);
 /// Time by which an entry ends early, so that a pause before the kernel counts does not make it end late.

@@ -235,7 +235,7 @@ impl Action for Create {
             Err(error) if error.code() == ErrorCode::NOENT => {}
             Err(error) => return Err(error.into()),
         }
-        crate::local::nodes::require(admin).await?;
+        admin.require_node().await?;
         let os = self.settings.os().unwrap_or_default();
         let nets = self.net.iter().filter_map(|net| Some(net.0.as_ref()?.new_for(os))).collect();
         let (mut hardware, spec) = self.settings.new_vm(admin, nets).await?;

@@ -1,7 +1,7 @@
 //! The hardware of a new VM: the best that all machines can give it.
 
 use crate::actions::prelude::*;
-use crate::local::device::random_uuid;
+use cairn_machine::device::random_uuid;
 use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, DiskTransport, Need};
 use cairn_mon_api::{Hardware, NodeStatus};
 

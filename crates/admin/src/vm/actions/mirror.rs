@@ -99,7 +99,7 @@ impl Action for Promote {
     type Output = Placed;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        crate::local::nodes::require(admin).await?;
+        admin.require_node().await?;
         let (name, pool, uuid) = (self.name.clone(), self.pool.clone(), self.uuid.clone());
         let (vm, snapshot) = Promotion { name, force: self.force, pool, uuid }.run(admin).await?;
         let text = format!(

@@ -27,7 +27,7 @@ fn for_vms(machine_mib: u64, osds_mib: u64) -> u64 {
 /// Sum of the memory targets of this machine's OSDs. One whose configuration cannot be read cannot start.
 fn osds_mib(layout: &Layout) -> u64 {
     let target = |name| match DaemonConf::load(&layout.daemon_conf(&name)).ok()?.role {
-        Role::Osd(own) => Some(cairn_admin::local::store::memory(&own).total_bytes() >> 20),
+        Role::Osd(own) => Some(cairn_machine::store::memory(&own).total_bytes() >> 20),
         _ => None,
     };
     layout.daemons().unwrap_or_default().into_iter().filter_map(target).sum()

@@ -415,7 +415,7 @@ impl Action for Import {
             root.ok_or_else(|| invalid("--disk is only for the archive of a container"))?.size = self.disk;
         }
         if !self.dry_run {
-            crate::local::nodes::require(admin).await?;
+            admin.require_node().await?;
         }
         let planned = async {
             let mut to = Translation::new(&source.definition, new_hardware(admin).await?, &self.bridge)?;
