@@ -17,11 +17,14 @@ mod vms;
 use anyhow::Context as _;
 use cairn_admin::session::options_of;
 use cairn_admin::session::{Session, block_on, unexpected};
+use cairn_client::ClientOptions;
 use cairn_conf::{DaemonConf, Layout};
 use cairn_core::Core;
 use cairn_mgr::TrashCall;
 use cairn_mgr::core::schedules::{Effect, Event, Scheduler};
 use cairn_mon_api::schedules::ImagePath;
+use cairn_mon_api::schedules::Schedule;
+use cairn_mon_api::vm_schedules::{VmJob, VmSchedule};
 use cairn_mon_api::{Query, Reading, Request, ScheduleCommand};
 use cairn_mon_client::{MonClient, Update, Wants};
 use cairn_types::SharedMap;
@@ -53,10 +56,8 @@ async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyh
     tokio::spawn(dangling::check(options.clone(), follows.clone()));
     tokio::spawn(peers::keep_current(session.mon.clone(), follows.clone()));
     tokio::spawn(trash::empty(options.clone(), follows, calls));
-    let (of_vms, receiver) = watch::channel(SharedMap::new());
-    tokio::spawn(vms::serve(session.mon.clone(), options.clone(), receiver));
     let mut driver = Driver {
-        of_vms,
+        options: options.clone(),
         core: Scheduler::default(),
         session: session.share(),
         connections: Connections::new(options, &fsid),
@@ -75,10 +76,9 @@ async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyh
                     _ => continue,
                 }
                 let carries_out = *is_active.borrow();
-                if carries_out { driver.read().await? } else {
-                    driver.of_vms.send_replace(SharedMap::new());
-                    Event::Schedules(SharedMap::new())
-                }
+                let (images, vms) = if carries_out { driver.read().await? } else { Default::default() };
+                driver.handle(Event::VmSchedules(vms)).await;
+                Event::Schedules(images)
             }
             () = cairn_net::clock::sleep_until(driver.core.next_wakeup()) => Scheduler::tick(),
         };
@@ -87,7 +87,7 @@ async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyh
 }
 
 struct Driver {
-    of_vms: watch::Sender<vms::Schedules>,
+    options: ClientOptions,
     core: Scheduler,
     session: Session,
     connections: Connections,
@@ -97,12 +97,11 @@ struct Driver {
 
 impl Driver {
     /// Reads the schedules. Waits until the monitors answer, because nothing can be done before.
-    async fn read(&self) -> anyhow::Result<Event> {
+    async fn read(&self) -> anyhow::Result<(SharedMap<ImagePath, Schedule>, SharedMap<VmJob, VmSchedule>)> {
         match self.session.impatient(Duration::MAX).read(Query::SchedulesToRun).await? {
             Reading::Schedules(map) => {
                 self.connections.set_peers(map.peers).await;
-                self.of_vms.send_replace(map.vms);
-                Ok(Event::Schedules(map.schedules))
+                Ok((map.schedules, map.vms))
             }
             other => Err(unexpected(&other)),
         }
@@ -113,11 +112,12 @@ impl Driver {
         self.core.handle(cairn_net::clock::now(), event, &mut effects);
         for effect in effects {
             let (mon, connections) = (self.session.mon.clone(), self.connections.clone());
-            let events = self.events.clone();
+            let (events, options) = (self.events.clone(), self.options.clone());
             tokio::spawn(async move {
                 let event = match effect {
                     Effect::Run(run) => run::carry_out(&mon, &connections, run).await,
                     Effect::Send(send) => send::carry_out(&mon, &connections, send).await,
+                    Effect::RunVm(run) => vms::carry_out(mon, options, run).await,
                 };
                 // The receiver lives as long as this runtime.
                 let _ = events.send(event);

@@ -1,42 +1,19 @@
-//! Drives the schedules of whole VMs. Each run has its own thread and session, so a NAS that hangs stops nothing else.
+//! The scheduled runs of whole VMs. Each has its own thread and session, so a NAS that hangs stops nothing else.
 
 use anyhow::Context as _;
 use cairn_admin::session::block_on;
 use cairn_admin::vm::scheduled::{self, Pruned};
 use cairn_admin::{Admin, Caller, sentence};
 use cairn_client::ClientOptions;
-use cairn_core::Core;
-use cairn_mgr::core::schedules::surplus;
-use cairn_mgr::core::schedules::vms::{Event, Run, VmScheduler};
-use cairn_mon_api::vm_schedules::{VmJob, VmSchedule, VmScheduleCommand};
+use cairn_mgr::core::schedules::{Event, VmRun, surplus};
+use cairn_mon_api::vm_schedules::VmScheduleCommand;
 use cairn_mon_client::MonClient;
-use cairn_types::SharedMap;
-use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::sync::oneshot;
 
 /// As much as a command's thread has.
 const STACK_BYTES: usize = 8 << 20;
 
-/// What this mgr has to carry out.
-pub type Schedules = SharedMap<VmJob, VmSchedule>;
-
-pub async fn serve(mon: MonClient, options: ClientOptions, mut schedules: watch::Receiver<Schedules>) {
-    let (mut core, mut running) = (VmScheduler::default(), JoinSet::new());
-    loop {
-        let event = tokio::select! {
-            Some(Ok(ended)) = running.join_next() => ended,
-            Ok(()) = schedules.changed() => Event::Schedules(schedules.borrow_and_update().clone()),
-            () = cairn_net::clock::sleep_until(core.next_wakeup()) => VmScheduler::tick(),
-        };
-        let mut runs = Vec::new();
-        core.handle(cairn_net::clock::now(), event, &mut runs);
-        for run in runs {
-            running.spawn(carry_out(mon.clone(), options.clone(), run));
-        }
-    }
-}
-
-async fn carry_out(mon: MonClient, options: ClientOptions, run: Run) -> Event {
+pub async fn carry_out(mon: MonClient, options: ClientOptions, run: VmRun) -> Event {
     let (job, turn) = (run.job.clone(), run.turn);
     let outcome = on_thread(mon.clone(), options, run).await;
     let (is_done, failure) = (outcome.is_ok(), outcome.flatten().err().as_ref().map(sentence));
@@ -49,13 +26,13 @@ async fn carry_out(mon: MonClient, options: ClientOptions, run: Run) -> Event {
         // The schedule may have ended meanwhile.
         tracing::info!(vm = %job.vm, "cannot record the result of a schedule: {error}");
     }
-    Event::Ended(job, is_done)
+    Event::VmEnded(job, is_done)
 }
 
 async fn on_thread(
     mon: MonClient,
     options: ClientOptions,
-    Run { job, plan, turn }: Run,
+    VmRun { job, plan, turn }: VmRun,
 ) -> anyhow::Result<Pruned> {
     let (sender, ended) = oneshot::channel();
     let work = move || {

@@ -1,4 +1,5 @@
-//! Which snapshot the copy of an image in another cluster gets next.
+//! Which snapshot the copy of an image in another cluster gets next: the newest that there is when the one before has
+//! arrived.
 
 use super::{Done, Effect, Job, SENDING_MAX, Scheduler, Sent, Transfer, pause};
 use cairn_core::{Now, Steady};

@@ -1,25 +1,22 @@
-//! Decides when images get their scheduled snapshots (`mod.rs`), which of these are removed (`thinning`), and which one
-//! the copy of an image in another cluster gets next (`copying`).
-//!
-//! Time is divided into intervals of equal length, such as the quarters of each hour. An image gets one snapshot in each
-//! of them, at its beginning. If that is missed, the snapshot is made as soon as possible, and what was missed in earlier
-//! intervals is not made up for. A copy gets the newest snapshot that there is when the one before has arrived.
+//! Decides when images and VMs get their scheduled snapshots and backups (`timetable`), which of these are removed
+//! (`thinning`), and which one the copy of an image in another cluster gets next (`copying`).
 
 mod copying;
 mod thinning;
-pub mod vms;
+mod timetable;
 
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::schedules::{Destination, ImagePath, Keep, Schedule};
+use cairn_mon_api::vm_schedules::{LastRun, Plan, VmJob, VmSchedule};
 use cairn_types::{PoolId, SharedMap, Timestamp};
 use copying::{Copying, Sending};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use thinning::SINCE_MONDAY_MS;
 pub use thinning::surplus;
+use timetable::{Entry, Subject, Timetable};
 
-/// Most images that get a snapshot at the same time.
+/// Most images, and most VMs, that get a snapshot at the same time.
 pub const RUNNING_MAX: usize = 8;
 /// Most snapshots that are sent to other clusters at the same time, apart from transfers that take long.
 pub const SENDING_MAX: usize = 4;
@@ -35,9 +32,13 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 pub enum Event {
     /// A wake-up.
     Tick,
-    /// The schedules that this mgr has to carry out: all, or none if it is a standby.
+    /// The schedules of images that this mgr has to carry out: all, or none if it is a standby.
     Schedules(SharedMap<ImagePath, Schedule>),
-    /// A run has ended.
+    /// The same for VMs.
+    VmSchedules(SharedMap<VmJob, VmSchedule>),
+    /// The run of a VM has ended, and whether it has made its snapshot or backup.
+    VmEnded(VmJob, bool),
+    /// The run of an image has ended.
     Ended {
         image: ImagePath,
         /// What it has done. `None` if it failed.
@@ -78,6 +79,19 @@ pub enum Effect {
     Run(Run),
     /// Sends a snapshot to another cluster.
     Send(Transfer),
+    /// Makes the snapshot, mirror or backup of a VM.
+    RunVm(VmRun),
+}
+
+/// What is to be done for a VM.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VmRun {
+    /// The VM, and the target if it gets a backup.
+    pub job: VmJob,
+    /// The settings of its schedule.
+    pub plan: Plan,
+    /// What is recorded if it succeeds.
+    pub turn: LastRun,
 }
 
 /// What is to be done for an image.
@@ -114,7 +128,7 @@ pub struct Transfer {
 
 /// Pause after an attempt that failed, and a number of others before it.
 fn pause(failures: u32, every_ms: u64) -> Duration {
-    RETRY.saturating_mul(1 << failures.min(16)).min(RETRY_MAX).min(Duration::from_millis(every_ms))
+    RETRY.saturating_mul(1 << failures.min(16)).min(RETRY_MAX).min(Duration::from_millis(every_ms.max(1_000)))
 }
 
 /// The schedule of an image.
@@ -125,8 +139,6 @@ struct Job {
     /// Time since which the schedule is as it is.
     since: Timestamp,
     last: Option<Done>,
-    failures: u32,
-    retry_at: Steady,
     copy: Option<Copying>,
     id: Option<ImageId>,
 }
@@ -135,35 +147,12 @@ impl Job {
     fn new(schedule: &Schedule) -> Job {
         let Schedule { every_ms, keep, since, last, newest, ref copy, .. } = *schedule;
         Job {
-            // The monitors accept no shorter interval than this.
-            every_ms: every_ms.max(1_000),
+            every_ms,
             keep,
             since,
             last: last.map(|at| Done { at, newest }),
-            failures: 0,
-            retry_at: Steady(0),
             copy: copy.as_ref().map(Copying::new),
             id: schedule.id.clone(),
-        }
-    }
-
-    /// Number of the interval in which a time is. Intervals begin at midnight on Monday, if they divide a week.
-    fn interval(&self, at: Timestamp) -> u64 {
-        at.0.saturating_add(SINCE_MONDAY_MS) / self.every_ms
-    }
-
-    /// Whether the current interval has no snapshot. If the clock was set back, that is a new interval, too.
-    fn is_due(&self, now: Timestamp) -> bool {
-        self.last.is_none_or(|last| self.interval(last.at) != self.interval(now))
-    }
-
-    /// Time of the next attempt; `None` if it only waits for others to end.
-    fn next_at(&self, now: Now) -> Option<Steady> {
-        if self.is_due(now.wall) {
-            Some(self.retry_at).filter(|at| *at > now.steady)
-        } else {
-            let left_ms = self.every_ms - (now.wall.0 + SINCE_MONDAY_MS) % self.every_ms;
-            Some(now.steady.plus_ms(left_ms))
         }
     }
 }
@@ -172,16 +161,16 @@ impl Job {
 #[derive(Debug, Default)]
 pub struct Scheduler {
     jobs: BTreeMap<ImagePath, Job>,
-    /// The runs, each with [`Job::since`] at its beginning.
-    running: BTreeMap<ImagePath, Timestamp>,
+    plans: BTreeMap<VmJob, Plan>,
+    timetable: Timetable,
     sending: BTreeMap<ImagePath, Sending>,
     wake_at: Option<Steady>,
 }
 
 impl Scheduler {
-    /// Whether there is nothing to do now or later.
+    /// Whether there is nothing to do for images, now or later.
     pub fn is_idle(&self) -> bool {
-        self.jobs.is_empty() && self.running.is_empty() && self.sending.is_empty()
+        self.jobs.is_empty() && !self.timetable.runs_for_images() && self.sending.is_empty()
     }
 
     fn replace(&mut self, schedules: &SharedMap<ImagePath, Schedule>) {
@@ -192,6 +181,11 @@ impl Scheduler {
             let is_same =
                 |job: &Job| job.id.is_none() || job.id.as_ref().map(id) == schedule.id.as_ref().map(id);
             let known = before.remove(image).filter(|job| job.since == schedule.since && is_same(job));
+            let subject = Subject::Image(image.clone());
+            if known.is_none() {
+                self.timetable.remove(&subject);
+            }
+            self.timetable.set(subject, Entry::of_image(schedule));
             let mut job = known.unwrap_or_else(|| Job::new(schedule));
             job.id.clone_from(&schedule.id);
             if let Some((copying, copy)) = job.copy.as_mut().zip(schedule.copy.as_ref()) {
@@ -199,45 +193,47 @@ impl Scheduler {
             }
             self.jobs.insert(image.clone(), job);
         }
-    }
-
-    fn end(&mut self, now: Now, image: &ImagePath, done: Option<Done>) {
-        let since = self.running.remove(image);
-        let Some(job) = self.jobs.get_mut(image) else { return };
-        if since != Some(job.since) {
-            // Another run was asked for meanwhile. Its snapshot needs another name, and names have whole seconds.
-            job.retry_at = now.steady.plus_ms(1_000);
-        } else if done.is_some() {
-            (job.last, job.failures) = (done, 0);
-        } else {
-            job.retry_at = now.steady + pause(job.failures, job.every_ms);
-            job.failures += 1;
+        for image in before.into_keys() {
+            self.timetable.remove(&Subject::Image(image));
         }
     }
 
-    /// Begins what is due. Those that have waited longest come first.
-    fn begin(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let waits = |(image, job): &(&ImagePath, &Job)| {
-            !self.running.contains_key(*image) && job.retry_at <= now.steady && job.is_due(now.wall)
-        };
-        let mut due: Vec<_> = self.jobs.iter().filter(waits).collect();
-        due.sort_by_key(|(_, job)| job.last.map(|last| last.at));
-        due.truncate(RUNNING_MAX.saturating_sub(self.running.len()));
-        let at = Timestamp(now.wall.0 / 1_000 * 1_000);
-        let run = |(image, job): (&ImagePath, &Job)| {
-            let needed = job.copy.iter().flat_map(Copying::needed).collect();
-            Run {
-                image: image.clone(),
-                at,
-                keep: job.keep,
-                has_copy: job.copy.is_some(),
-                needed,
-                id: job.id.clone(),
+    fn replace_vms(&mut self, schedules: &SharedMap<VmJob, VmSchedule>) {
+        let mut before = std::mem::take(&mut self.plans);
+        for (job, schedule) in schedules {
+            before.remove(job);
+            self.timetable.set(Subject::Vm(job.clone()), Entry::of_vm(job, schedule));
+            self.plans.insert(job.clone(), schedule.plan.clone());
+        }
+        for job in before.into_keys() {
+            self.timetable.remove(&Subject::Vm(job));
+        }
+    }
+
+    fn end(&mut self, now: Now, image: &ImagePath, done: Option<Done>) {
+        if self.timetable.end(now, &Subject::Image(image.clone()), done.is_some())
+            && let Some(job) = self.jobs.get_mut(image)
+        {
+            job.last = done;
+        }
+    }
+
+    fn run(&self, subject: Subject, turn: LastRun) -> Effect {
+        match subject {
+            Subject::Image(image) => {
+                let Job { keep, copy, id, .. } = &self.jobs[&image];
+                let needed = copy.iter().flat_map(Copying::needed).collect();
+                Effect::Run(Run {
+                    image,
+                    at: turn.at,
+                    keep: *keep,
+                    has_copy: copy.is_some(),
+                    needed,
+                    id: id.clone(),
+                })
             }
-        };
-        let runs: Vec<Run> = due.into_iter().map(run).collect();
-        self.running.extend(runs.iter().map(|run| (run.image.clone(), self.jobs[&run.image].since)));
-        effects.extend(runs.into_iter().map(Effect::Run));
+            Subject::Vm(job) => Effect::RunVm(VmRun { plan: self.plans[&job].clone(), job, turn }),
+        }
     }
 }
 
@@ -253,13 +249,16 @@ impl Core for Scheduler {
         match event {
             Event::Tick => {}
             Event::Schedules(schedules) => self.replace(&schedules),
+            Event::VmSchedules(schedules) => self.replace_vms(&schedules),
+            Event::VmEnded(job, is_done) => _ = self.timetable.end(now, &Subject::Vm(job), is_done),
             Event::Ended { image, done } => self.end(now, &image, done),
             Event::Sent { image, sent } => self.end_sending(now, &image, sent),
         }
-        self.begin(now, effects);
+        for (subject, turn) in self.timetable.begin(now) {
+            effects.push(self.run(subject, turn));
+        }
         self.begin_sending(now, effects);
-        let runs = self.jobs.iter().filter(|(image, _)| !self.running.contains_key(*image));
-        let runs = runs.filter_map(|(_, job)| job.next_at(now));
+        let runs = self.timetable.next_at(now).into_iter();
         let copies = self.jobs.iter().filter(|(image, _)| !self.sending.contains_key(*image));
         let copies = copies.filter_map(|(_, job)| job.retry_copy_at(now));
         let long = self.sending.values().map(|sending| sending.long_at).filter(|at| *at > now.steady);

@@ -1,5 +1,7 @@
 //! Tests of scheduled snapshots under virtual time.
 
+mod vms;
+
 use super::*;
 use cairn_core::kit::{Driver, Rng};
 use cairn_mon_api::schedules::ImageCopy;
@@ -35,7 +37,7 @@ fn schedules(count: usize, every_ms: u64, last: Option<Timestamp>) -> Event {
 fn runs(effects: Vec<Effect>) -> Vec<(ImagePath, Timestamp)> {
     let run = |effect| match effect {
         Effect::Run(run) => (run.image, run.at),
-        Effect::Send(send) => panic!("{send:?}"),
+        other => panic!("{other:?}"),
     };
     effects.into_iter().map(run).collect()
 }
@@ -98,7 +100,7 @@ fn a_failure_is_tried_again_with_growing_pauses() {
     for _ in 0..9 {
         assert_eq!(scheduler.handle(ended(0, None)), []);
         let before = scheduler.now().steady;
-        let at = scheduler.core.jobs[&image(0)].retry_at;
+        let at = scheduler.core.timetable.retry_at(&Subject::Image(image(0)));
         assert_eq!(scheduler.sleep_until(at).len(), 1);
         pauses.push(at.since(before).as_secs());
     }
@@ -293,6 +295,7 @@ fn transfers(scheduler: &mut Driver<Scheduler>, event: Event, time: Duration) ->
             Effect::Run(Run { image, at, .. }) => effects
                 .extend(scheduler.handle(Event::Ended { image, done: Some(Done { at, newest: Some(at) }) })),
             Effect::Send(send) => begun.push(send.image),
+            Effect::RunVm(run) => panic!("{run:?}"),
         }
     }
     begun
