@@ -11,10 +11,9 @@ use anyhow::bail;
 use cairn_admin::dependants::{Guard, Operation};
 use cairn_client::Pool;
 use cairn_client::bench::Work;
-use cairn_client::bench::image::{self as workers, Load, Measured, Progress};
+use cairn_client::bench::{Load, Measured, Progress, Summary, image as workers};
 use cairn_client::image::{Image, LockPolicy, OpenMode};
 use cairn_types::ShellWord;
-use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -63,6 +62,16 @@ impl Kind {
     }
 }
 
+#[derive(serde::Serialize)]
+struct Document {
+    image: String,
+    workload: &'static str,
+    block_len: u64,
+    depth: u16,
+    #[serde(flatten)]
+    summary: Summary,
+}
+
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let (name, load) = (&args.name, &args.load);
     let measured = block_on(async {
@@ -78,28 +87,11 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             .audited("bench image", &arguments, Box::pin(open_and_measure(context, args)))
             .await
     })?;
-    let (ops, latency, seconds) = (measured.ops(), measured.latency(), measured.elapsed.as_secs_f64());
-    let row = report::Row {
-        work: report::name(args.workload.work()),
-        block_len: load.block_size,
-        depth: load.depth.into(),
-        ops,
-        seconds,
-        bytes: ops * load.block_size,
-        latency,
-    };
-    let document = json!({
-        "image": name.to_string(),
-        "workload": row.work,
-        "block_len": row.block_len,
-        "depth": row.depth,
-        "ops": ops,
-        "bytes": row.bytes,
-        "elapsed_ms": seconds * 1e3,
-        "ops_per_s": ops as f64 / seconds,
-        "mib_per_s": row.bytes as f64 / f64::from(1 << 20) / seconds,
-        "latency": latency,
-    });
+    let (work, block_len, depth) = (args.workload.work(), load.block_size, load.depth);
+    let summary = measured.summary(block_len);
+    let document =
+        Document { image: name.to_string(), workload: report::name(work), block_len, depth, summary };
+    let row = report::Row { work, block_len, depth, summary };
     report::show(context.format, &document, &row)
 }
 

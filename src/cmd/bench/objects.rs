@@ -6,7 +6,8 @@ use crate::cmd::pool_client::pool;
 use crate::cmd::progress::bar;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, text};
-use cairn_client::bench::{self, BenchOptions, Progress, Work};
+use cairn_client::bench::objects::{self as bench, BenchOptions};
+use cairn_client::bench::{Progress, Work};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -54,7 +55,7 @@ impl Args {
             block_len: self.load.block_size,
             object_len: self.object_size,
             objects: self.objects,
-            depth: self.load.depth.into(),
+            depth: self.load.depth,
             duration: self.load.duration,
             ops_max: self.load.ops,
             prefix: self.prefix.clone(),
@@ -76,17 +77,20 @@ fn run(context: &Context, args: &Args, work: Work) -> anyhow::Result<()> {
     let result = block_on(async {
         let pool = pool(context, &args.pool).await?;
         let progress = Arc::new(Progress::default());
-        let done = progress.clone();
+        let told = progress.clone();
         // If the run is stopped, its objects are removed as at a normal end.
         let run = unless_asked_to(async { Ok(bench::run(&pool, &options, progress).await?) });
-        let result = with_bar(args.load.duration, || done.ops.load(Relaxed), run).await;
-        let is_write = matches!(work, Work::Write | Work::RandomWrite);
-        if is_write && !args.keep {
+        let result = with_bar(args.load.duration, || told.done.load(Relaxed), run).await;
+        if !work.is_read() && !args.keep {
             bench::clean_up(&pool, &options).await?;
         }
         result
     })?;
-    report::show(context.format, &result, &report::Row::of(&result))
+    report::show(
+        context.format,
+        &result,
+        &report::Row { work, block_len: options.block_len, depth: options.depth, summary: result.summary },
+    )
 }
 
 /// Shows a progress bar during a run.

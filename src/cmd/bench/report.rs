@@ -3,33 +3,15 @@
 use crate::cmd::output::{Format, columns, print, print_json};
 use crate::cmd::text;
 pub use cairn_bench::name;
-use cairn_client::bench::{BenchResult, Latency};
+use cairn_client::bench::{Latency, Summary, Work};
 use serde::Serialize;
 
 /// The figures of a run that the text output shows.
 pub struct Row {
-    pub work: &'static str,
+    pub work: Work,
     pub block_len: u64,
-    pub depth: usize,
-    pub ops: u64,
-    pub seconds: f64,
-    pub bytes: u64,
-    pub latency: Latency,
-}
-
-impl Row {
-    pub fn of(result: &BenchResult) -> Row {
-        let options = &result.options;
-        Row {
-            work: name(options.work),
-            block_len: options.block_len,
-            depth: options.depth,
-            ops: result.ops,
-            seconds: result.elapsed_ms / 1e3,
-            bytes: result.bytes,
-            latency: result.latency,
-        }
-    }
+    pub depth: u16,
+    pub summary: Summary,
 }
 
 /// Prints a run, as `document` in JSON or as `row` in text.
@@ -41,18 +23,19 @@ pub fn show(format: Format, document: &impl Serialize, row: &Row) -> anyhow::Res
 }
 
 fn as_text(row: &Row) -> String {
-    let seconds = row.seconds.max(f64::MIN_POSITIVE);
+    let Summary { ops, bytes, elapsed_ms, ops_per_s, latency, .. } = row.summary;
+    let seconds = elapsed_ms / 1e3;
     let whole = |us: u64| us.to_string();
-    let Latency { mean_us, p50_us, p90_us, p99_us, p999_us, max_us, .. } = row.latency;
+    let Latency { mean_us, p50_us, p90_us, p99_us, p999_us, max_us, .. } = latency;
     // MB are 10^6 bytes, as disks and fio count them.
-    let mb_per_s = row.bytes as f64 / 1e6 / seconds;
+    let mb_per_s = bytes as f64 / 1e6 / seconds;
     let cells = [
-        row.work.to_owned(),
+        name(row.work).to_owned(),
         text::size(row.block_len),
         row.depth.to_string(),
-        row.ops.to_string(),
-        format!("{:.1}", row.seconds),
-        format!("{:.0}", row.ops as f64 / seconds),
+        ops.to_string(),
+        format!("{seconds:.1}"),
+        format!("{ops_per_s:.0}"),
         format!("{mb_per_s:.1}"),
         format!("{mean_us:.1}"),
         whole(p50_us),
@@ -89,15 +72,15 @@ mod tests {
     fn rates_are_per_second_and_mb_are_millions() {
         let latency =
             Latency { mean_us: 500.0, min_us: 1, p50_us: 2, p90_us: 3, p99_us: 4, p999_us: 5, max_us: 6 };
-        let row = Row {
-            work: "write",
-            block_len: 4096,
-            depth: 8,
+        let summary = Summary {
             ops: 1000,
-            seconds: 2.0,
             bytes: 4_096_000,
+            elapsed_ms: 2e3,
+            ops_per_s: 500.0,
+            mib_per_s: 1.95,
             latency,
         };
+        let row = Row { work: Work::Write, block_len: 4096, depth: 8, summary };
         let text = as_text(&row);
         let fields: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
         assert_eq!(

@@ -12,7 +12,7 @@ pub use recovered::print_recovered;
 
 use anyhow::{Context as _, bail};
 use cairn_client::bench::Work;
-use cairn_client::bench::image::{self as workers, Load, Progress};
+use cairn_client::bench::{Load, Progress, image as workers};
 use cairn_client::image::{self, CreateOptions, Image, ORDER_DEFAULT};
 use cairn_client::{Client, ClientOptions, ObjectIo as _, Pool};
 use cairn_command::progress::{self, bar};

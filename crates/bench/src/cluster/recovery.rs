@@ -5,7 +5,7 @@ use super::machines::{Machines, Usage};
 use super::report::Recovery;
 use anyhow::{Context as _, bail};
 use cairn_client::bench::Work;
-use cairn_client::bench::image::{self as workers, Load, Measured, Progress};
+use cairn_client::bench::{Load, Measured, Progress, image as workers};
 use cairn_client::image::Image;
 use cairn_client::{Client, Pool};
 use cairn_mon_api::{ClusterCommand, OsdCommand, Query, Reading, Request};

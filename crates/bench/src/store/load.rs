@@ -1,5 +1,6 @@
 //! A load on the store with a fixed number of requests in flight: each completion starts the next request.
 //!
+//! Unlike the clients' generator (`cairn_client::bench`), this one has no tasks.
 //! The next request is made in the completion of the one before, on the store's own thread. An OSD whose
 //! shard owns its store does the same. Waking another thread for each request would take 25-30 µs on the
 //! virtual machine that the published figures come from, a large part of the latency at depth 1. The store

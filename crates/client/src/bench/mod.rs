@@ -1,11 +1,11 @@
-//! A load on an image: many operations at once, each measured from the call to the answer.
+//! The load generator: many operations at once, each measured from the call to the answer.
 
-use super::{Latency, Work};
-use crate::Pool;
-use crate::image::{Image, ImageError};
+pub mod image;
+pub mod objects;
+
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use hdrhistogram::Histogram;
+use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -14,6 +14,26 @@ use tokio::task::JoinSet;
 /// Latencies are stored with three significant digits. The longest is an hour.
 const LATENCY_DIGITS: u8 = 3;
 const LATENCY_MAX_US: u64 = 3_600_000_000;
+
+/// Kind of load.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Work {
+    /// Writes blocks in order, and starts again from the first.
+    Write,
+    /// Reads, in order, blocks that [`Work::Write`] has written.
+    Read,
+    /// Writes blocks in random order.
+    RandomWrite,
+    /// Reads blocks in random order.
+    RandomRead,
+}
+
+impl Work {
+    pub fn is_read(self) -> bool {
+        matches!(self, Work::Read | Work::RandomRead)
+    }
+}
 
 /// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +44,7 @@ pub struct Load {
     pub block_len: u64,
     /// Number of operations in flight.
     pub depth: u16,
-    /// Bytes at the start of the image that the load uses, at least one block.
+    /// Bytes at the start of the target that the load uses, at least one block.
     pub span: u64,
     /// Seed for the data and for random offsets.
     pub seed: u64,
@@ -43,6 +63,42 @@ pub struct Progress {
     pub is_over: AtomicBool,
 }
 
+/// Distribution of latencies from call to reply, in microseconds.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub struct Latency {
+    /// Arithmetic mean.
+    pub mean_us: f64,
+    /// Minimum.
+    pub min_us: u64,
+    /// Median.
+    pub p50_us: u64,
+    /// 90th percentile.
+    pub p90_us: u64,
+    /// 99th percentile.
+    pub p99_us: u64,
+    /// 99.9th percentile.
+    pub p999_us: u64,
+    /// Maximum.
+    pub max_us: u64,
+}
+
+/// The figures of a load, as commands print them.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub struct Summary {
+    /// Number of completed operations.
+    pub ops: u64,
+    /// Bytes read or written.
+    pub bytes: u64,
+    /// Time from the first call to the last answer, in milliseconds.
+    pub elapsed_ms: f64,
+    /// Operations per second.
+    pub ops_per_s: f64,
+    /// MiB per second.
+    pub mib_per_s: f64,
+    /// Latencies of all operations.
+    pub latency: Latency,
+}
+
 /// The result of a load.
 #[derive(Debug)]
 pub struct Measured {
@@ -56,6 +112,20 @@ impl Measured {
     /// Number of answered operations.
     pub fn ops(&self) -> u64 {
         self.latencies.len()
+    }
+
+    /// The figures of a load with operations of this size.
+    pub fn summary(&self, block_len: u64) -> Summary {
+        let (ops, bytes) = (self.ops(), self.ops() * block_len);
+        let seconds = self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
+        Summary {
+            ops,
+            bytes,
+            elapsed_ms: seconds * 1e3,
+            ops_per_s: ops as f64 / seconds,
+            mib_per_s: bytes as f64 / f64::from(1 << 20) / seconds,
+            latency: self.latency(),
+        }
     }
 
     /// Mean and percentiles of the latencies.
@@ -74,9 +144,18 @@ impl Measured {
     }
 }
 
+/// What a load reads and writes.
+trait Target: Send + Sync + 'static {
+    type Error: Send + 'static;
+
+    fn write(&self, offset: u64, data: Bytes) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    fn read(&self, offset: u64, len: u64) -> impl Future<Output = Result<(), Self::Error>> + Send;
+}
+
 /// State that the workers share.
-struct Job {
-    image: Image<Pool>,
+struct Job<T> {
+    target: T,
     load: Load,
     data: Bytes,
     until: Instant,
@@ -85,21 +164,11 @@ struct Job {
 }
 
 /// Runs a load to its end. The first failed operation ends it early.
-///
-/// The future is boxed so that it is compiled here, whether or not the caller's crate is optimised.
-pub fn run(
-    image: &Image<Pool>,
-    load: Load,
-    progress: Arc<Progress>,
-) -> BoxFuture<'_, Result<Measured, ImageError>> {
-    Box::pin(measure(image, load, progress))
-}
-
-async fn measure(image: &Image<Pool>, load: Load, progress: Arc<Progress>) -> Result<Measured, ImageError> {
+async fn generate<T: Target>(target: T, load: Load, progress: Arc<Progress>) -> Result<Measured, T::Error> {
     let data = noise(load.seed, load.block_len as usize);
     let began = Instant::now();
     let (until, next) = (began + load.duration, AtomicU64::new(0));
-    let job = Arc::new(Job { image: image.clone(), load, data, until, next, progress });
+    let job = Arc::new(Job { target, load, data, until, next, progress });
     let mut workers = JoinSet::new();
     for _ in 0..load.depth {
         workers.spawn(work(job.clone()));
@@ -112,7 +181,7 @@ async fn measure(image: &Image<Pool>, load: Load, progress: Arc<Progress>) -> Re
     Ok(Measured { latencies, elapsed: began.elapsed() })
 }
 
-async fn work(job: Arc<Job>) -> Result<Histogram<u64>, ImageError> {
+async fn work<T: Target>(job: Arc<Job<T>>) -> Result<Histogram<u64>, T::Error> {
     let mut latencies = histogram();
     let Load { work, block_len, span, seed, ops_max, .. } = job.load;
     while Instant::now() < job.until && !job.progress.is_over.load(Relaxed) {
@@ -126,9 +195,10 @@ async fn work(job: Arc<Job>) -> Result<Histogram<u64>, ImageError> {
         };
         let offset = block % (span / block_len) * block_len;
         let began = Instant::now();
-        match work {
-            Work::Write | Work::RandomWrite => job.image.write(offset, job.data.clone()).await?,
-            Work::Read | Work::RandomRead => drop(job.image.read(offset, block_len).await?),
+        if work.is_read() {
+            job.target.read(offset, block_len).await?;
+        } else {
+            job.target.write(offset, job.data.clone()).await?;
         }
         latencies.saturating_record(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX).max(1));
         job.progress.done.fetch_add(1, Relaxed);

@@ -1,44 +1,16 @@
-//! Load generator for a pool. It keeps many operations in flight and measures the latency of each.
+//! A load on the objects of a pool.
 
-pub mod image;
-
+use super::{Load, Progress, Summary, Target, Work, generate};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_wire::Payload;
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind};
-use hdrhistogram::Histogram;
 use serde::Serialize;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 /// Maximum number of concurrent operations.
-pub const DEPTH_MAX: usize = 1024;
-/// Largest latency recorded, in microseconds: one hour. Longer ones count as this.
-const LATENCY_MAX_US: u64 = 3_600_000_000;
-/// Number of significant digits of recorded latencies.
-const LATENCY_DIGITS: u8 = 3;
-
-/// Kind of load.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Work {
-    /// Writes blocks in order, and starts again from the first.
-    Write,
-    /// Reads, in order, blocks that [`Work::Write`] has written.
-    Read,
-    /// Writes blocks in random order.
-    RandomWrite,
-    /// Reads blocks in random order.
-    RandomRead,
-}
-
-impl Work {
-    fn is_read(self) -> bool {
-        matches!(self, Work::Read | Work::RandomRead)
-    }
-}
+pub const DEPTH_MAX: u16 = 1024;
 
 /// Parameters of a benchmark.
 #[derive(Clone, Debug, Serialize)]
@@ -52,7 +24,7 @@ pub struct BenchOptions {
     /// Number of objects. Their names are the prefix and a number.
     pub objects: u64,
     /// Number of concurrent operations, from 1 to [`DEPTH_MAX`].
-    pub depth: usize,
+    pub depth: u16,
     /// Time after which no new operation starts.
     #[serde(rename = "duration_ms", serialize_with = "as_ms")]
     pub duration: Duration,
@@ -92,7 +64,7 @@ pub enum BenchError {
     #[error("invalid depth {depth}: must be 1 to {DEPTH_MAX}")]
     Depth {
         /// Requested number of operations.
-        depth: usize,
+        depth: u16,
     },
     /// The objects to read do not exist or are too short.
     #[error("object {object} is missing or too short; run the write benchmark with the same sizes first")]
@@ -105,93 +77,30 @@ pub enum BenchError {
     Op(#[from] OpError),
 }
 
-/// Distribution of latencies from call to reply, in microseconds.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
-pub struct Latency {
-    /// Arithmetic mean.
-    pub mean_us: f64,
-    /// Minimum.
-    pub min_us: u64,
-    /// Median.
-    pub p50_us: u64,
-    /// 90th percentile.
-    pub p90_us: u64,
-    /// 99th percentile.
-    pub p99_us: u64,
-    /// 99.9th percentile.
-    pub p999_us: u64,
-    /// Maximum.
-    pub max_us: u64,
-}
-
 /// Result of a benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct BenchResult {
     /// Parameters with which it ran.
     pub options: BenchOptions,
-    /// Number of completed operations.
-    pub ops: u64,
-    /// Bytes read or written.
-    pub bytes: u64,
-    /// Time from the first call to the last reply, in milliseconds.
-    pub elapsed_ms: f64,
-    /// Operations per second.
-    pub ops_per_s: f64,
-    /// MiB per second.
-    pub mib_per_s: f64,
-    /// Latencies of all operations.
-    pub latency: Latency,
-}
-
-/// Counters that are updated while the benchmark runs, for display.
-#[derive(Debug, Default)]
-pub struct Progress {
-    /// Number of operations completed so far.
-    pub ops: AtomicU64,
-    /// Bytes read or written so far.
-    pub bytes: AtomicU64,
-}
-
-/// State shared by the workers.
-struct Job<I> {
-    io: I,
-    options: BenchOptions,
-    blocks_per_object: u64,
-    data: Bytes,
-    next: AtomicU64,
-    until: Instant,
-    progress: std::sync::Arc<Progress>,
+    /// Its figures.
+    #[serde(flatten)]
+    pub summary: Summary,
 }
 
 /// Runs a benchmark. The first failed operation ends it with an error.
-pub async fn run<I: ObjectIo>(
-    io: &I,
+pub async fn run(
+    io: &impl ObjectIo,
     options: &BenchOptions,
-    progress: std::sync::Arc<Progress>,
+    progress: Arc<Progress>,
 ) -> Result<BenchResult, BenchError> {
     check(options)?;
-    let started = Instant::now();
-    let job = std::sync::Arc::new(Job {
-        io: io.clone(),
-        options: options.clone(),
-        blocks_per_object: options.object_len / options.block_len,
-        data: noise(options.seed, options.block_len as usize),
-        next: AtomicU64::new(0),
-        until: started + options.duration,
-        progress,
-    });
-    let mut workers = JoinSet::new();
-    for _ in 0..options.depth {
-        let job = job.clone();
-        workers.spawn(async move { job.work().await });
-    }
-    let mut latencies = histogram();
-    while let Some(worker) = workers.join_next().await {
-        // After an error, dropping the set aborts the other workers.
-        let measured = worker.unwrap_or(Err(BenchError::Op(OpError::Closed)))?;
-        latencies.add(&measured).expect("of the same bounds");
-    }
-    Ok(result(options, &latencies, started.elapsed()))
+    let BenchOptions { work, block_len, depth, seed, duration, .. } = *options;
+    let used_len = options.object_len / block_len * block_len;
+    let (span, ops_max) = (options.objects.saturating_mul(used_len), options.ops_max.unwrap_or(u64::MAX));
+    let load = Load { work, block_len, depth, span, seed, ops_max, duration };
+    let measured =
+        generate(Objects { io: io.clone(), options: options.clone(), used_len }, load, progress).await?;
+    Ok(BenchResult { options: options.clone(), summary: measured.summary(block_len) })
 }
 
 /// Removes the objects of a benchmark. Missing objects are ignored.
@@ -229,34 +138,32 @@ impl BenchOptions {
     }
 }
 
-impl<I: ObjectIo> Job<I> {
-    async fn work(&self) -> Result<Histogram<u64>, BenchError> {
-        let mut latencies = histogram();
-        let BenchOptions { work, block_len, ops_max, .. } = self.options;
-        while Instant::now() < self.until {
-            let n = self.next.fetch_add(1, Relaxed);
-            if ops_max.is_some_and(|most| n >= most) {
-                break;
-            }
-            let (object, offset) = self.block(n);
-            let began = Instant::now();
-            if work.is_read() {
-                self.read(object, offset).await?;
-            } else {
-                let ops = vec![OpKind::Write { offset, len: block_len }.into()];
-                let data = Payload::of(offset, self.data.clone());
-                self.io.operate(&object, ops, data, OpFlags::default()).await?;
-            }
-            let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-            latencies.saturating_record(took_us.max(1));
-            self.progress.ops.fetch_add(1, Relaxed);
-            self.progress.bytes.fetch_add(block_len, Relaxed);
-        }
-        Ok(latencies)
+/// The objects of a benchmark, one after the other.
+struct Objects<I> {
+    io: I,
+    options: BenchOptions,
+    /// Bytes of each object that whole blocks fill.
+    used_len: u64,
+}
+
+impl<I> Objects<I> {
+    fn locate(&self, offset: u64) -> (String, u64) {
+        (self.options.object(offset / self.used_len), offset % self.used_len)
+    }
+}
+
+impl<I: ObjectIo> Target for Objects<I> {
+    type Error = BenchError;
+
+    async fn write(&self, offset: u64, data: Bytes) -> Result<(), BenchError> {
+        let (object, offset) = self.locate(offset);
+        let ops = vec![OpKind::Write { offset, len: data.len() as u64 }.into()];
+        self.io.operate(&object, ops, Payload::of(offset, data), OpFlags::default()).await?;
+        Ok(())
     }
 
-    async fn read(&self, object: String, offset: u64) -> Result<(), BenchError> {
-        let len = self.options.block_len;
+    async fn read(&self, offset: u64, len: u64) -> Result<(), BenchError> {
+        let (object, offset) = self.locate(offset);
         let ops = vec![OpKind::Read { offset, len }.into()];
         match self.io.operate(&object, ops, Payload::default(), OpFlags::default()).await {
             Ok(answer) if answer.data.len() as u64 == len => Ok(()),
@@ -264,59 +171,5 @@ impl<I: ObjectIo> Job<I> {
             Err(error) if error.is_not_found() => Err(BenchError::NothingThere { object }),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Returns the object and the offset for operation `n`.
-    fn block(&self, n: u64) -> (String, u64) {
-        let BenchOptions { work, objects, block_len, seed, .. } = self.options;
-        let blocks = objects.saturating_mul(self.blocks_per_object);
-        let block = match work {
-            Work::Write | Work::Read => n % blocks,
-            Work::RandomWrite | Work::RandomRead => scramble(seed.wrapping_add(n)) % blocks,
-        };
-        let object = self.options.object(block / self.blocks_per_object);
-        (object, block % self.blocks_per_object * block_len)
-    }
-}
-
-/// SplitMix64 (Steele, Lea, Flood 2014): maps each number to a fixed pseudo-random number.
-fn scramble(n: u64) -> u64 {
-    let mut x = n.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    x = (x ^ x >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ x >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ x >> 31
-}
-
-/// Returns incompressible data.
-fn noise(seed: u64, len: usize) -> Bytes {
-    let words = (0..len.div_ceil(8) as u64).flat_map(|n| scramble(seed ^ n << 32 ^ n).to_le_bytes());
-    words.take(len).collect::<Vec<u8>>().into()
-}
-
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LATENCY_MAX_US, LATENCY_DIGITS).expect("the bounds are in order")
-}
-
-fn result(options: &BenchOptions, latencies: &Histogram<u64>, elapsed: Duration) -> BenchResult {
-    let ops = latencies.len();
-    let bytes = ops * options.block_len;
-    let seconds = elapsed.as_secs_f64().max(f64::MIN_POSITIVE);
-    let at = |quantile| latencies.value_at_quantile(quantile);
-    BenchResult {
-        options: options.clone(),
-        ops,
-        bytes,
-        elapsed_ms: elapsed.as_secs_f64() * 1e3,
-        ops_per_s: ops as f64 / seconds,
-        mib_per_s: bytes as f64 / f64::from(1 << 20) / seconds,
-        latency: Latency {
-            mean_us: latencies.mean(),
-            min_us: if ops == 0 { 0 } else { latencies.min() },
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
-            max_us: latencies.max(),
-        },
     }
 }

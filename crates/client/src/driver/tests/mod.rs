@@ -2,7 +2,8 @@
 
 mod fake;
 
-use crate::bench::{self, BenchOptions, Work};
+use crate::bench::objects::{self as bench, BenchOptions};
+use crate::bench::{Progress, Work};
 use crate::io::{Ack, Notice, ObjectIo, OpError, WatchHandler};
 use crate::objects::{self, ObjectError};
 use bytes::Bytes;
@@ -211,15 +212,15 @@ fn a_benchmark_counts_what_it_does() {
             prefix: "bench_".to_owned(),
             seed: 3,
         };
-        let progress = Arc::new(bench::Progress::default());
+        let progress = Arc::new(Progress::default());
         let error = bench::run(&pool, &options, progress.clone()).await.unwrap_err();
         assert!(matches!(error, bench::BenchError::NothingThere { .. }), "{error}");
         for work in [Work::Write, Work::Read, Work::RandomRead, Work::RandomWrite] {
             options.work = work;
-            let progress = Arc::new(bench::Progress::default());
-            let result = bench::run(&pool, &options, progress.clone()).await.unwrap();
+            let progress = Arc::new(Progress::default());
+            let result = bench::run(&pool, &options, progress.clone()).await.unwrap().summary;
             assert_eq!((result.ops, result.bytes), (64, 64 * 4_096));
-            assert_eq!((progress.ops.load(Relaxed), progress.bytes.load(Relaxed)), (64, 64 * 4_096));
+            assert_eq!(progress.done.load(Relaxed), 64);
             let latency = result.latency;
             assert!(
                 latency.min_us > 0 && latency.min_us <= latency.p50_us && latency.p50_us <= latency.max_us

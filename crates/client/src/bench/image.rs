@@ -1,0 +1,31 @@
+//! A load on an image.
+
+use super::{Load, Measured, Progress, Target, generate};
+use crate::Pool;
+use crate::image::{Image, ImageError};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+
+impl Target for Image<Pool> {
+    type Error = ImageError;
+
+    async fn write(&self, offset: u64, data: Bytes) -> Result<(), ImageError> {
+        Image::write(self, offset, data).await
+    }
+
+    async fn read(&self, offset: u64, len: u64) -> Result<(), ImageError> {
+        Image::read(self, offset, len).await.map(drop)
+    }
+}
+
+/// Runs a load to its end. The first failed operation ends it early.
+///
+/// The future is boxed so that it is compiled here, whether or not the caller's crate is optimised.
+pub fn run(
+    image: &Image<Pool>,
+    load: Load,
+    progress: Arc<Progress>,
+) -> BoxFuture<'_, Result<Measured, ImageError>> {
+    Box::pin(generate(image.clone(), load, progress))
+}
