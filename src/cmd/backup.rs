@@ -3,14 +3,14 @@
 use super::output::columns;
 use super::session::{block_on, now_ms};
 use super::{Context, Format, act, print, print_json, print_line, text};
+use crate::cmd::ask;
 use anyhow::bail;
 use cairn_admin::Call;
 use cairn_admin::actions::{backup, backup_job, backup_restore, backup_target};
-use cairn_admin::dependants::schedules;
-use cairn_admin::document::backups::{self, Backup, Backups};
+use cairn_admin::document::backups::{Backup, Backups};
+use cairn_admin::queries::vms::ListBackupJobs;
 use cairn_admin::vm::targets::{self, Place, Selection, named};
 use cairn_ha::VmName;
-use cairn_mon_api::Query;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Subcommands of `cairn backup`.
@@ -165,14 +165,11 @@ fn targets(context: &Context) -> anyhow::Result<()> {
 }
 
 fn jobs(context: &Context) -> anyhow::Result<()> {
-    let jobs =
-        backups::jobs(&block_on(async { schedules(&context.session().await?.mon, Query::Schedules).await })?);
     let every = |ms: Option<u64>| {
         ms.map_or("never".to_owned(), |ms| text::time_in_words(std::time::Duration::from_millis(ms)))
     };
-    match context.format {
-        Format::Json => print_json(&jobs),
-        Format::Text => print(&columns(
+    ask(context, &ListBackupJobs {}, |jobs| {
+        columns(
             ["JOB", "VMS", "TARGET", "EVERY", "AT", "KEEP", "FULL", "VERIFY", ">LAST RUN", "PROBLEM"],
             jobs.into_iter().map(|it| {
                 let vms = it.tag.map_or("all".to_owned(), |tag| format!("tag {tag}"));
@@ -193,6 +190,6 @@ fn jobs(context: &Context) -> anyhow::Result<()> {
                     problem.unwrap_or("-".to_owned()),
                 ]
             }),
-        )),
-    }
+        )
+    })
 }

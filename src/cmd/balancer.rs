@@ -1,10 +1,11 @@
 //! `cairn balancer`.
 
-use super::session::block_on;
-use super::{Context, Format, act, print, print_json, table};
+use super::{Context, act, table};
+use crate::cmd::ask;
 use cairn_admin::Call;
 use cairn_admin::actions::balancer;
-use cairn_api::document::balancer::{Balancer, progress};
+use cairn_admin::queries::cluster::ShowBalancer;
+use cairn_api::document::balancer::progress;
 
 /// Subcommands of `cairn balancer`.
 #[derive(clap::Subcommand)]
@@ -25,16 +26,14 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 }
 
 fn status(context: &Context) -> anyhow::Result<()> {
-    let balancer = block_on(async { Ok(Balancer::read(&context.session().await?.mon).await?) })?;
-    if context.format == Format::Json {
-        return print_json(&balancer);
-    }
-    let fills = balancer.emptiest.zip(balancer.fullest);
-    let fills = fills.map(|(low, high)| format!("{:.1} to {:.1} % full", low * 100.0, high * 100.0));
-    print(&table(&[
-        ("state", format!("{}: {}", balancer.state, balancer.reason)),
-        ("OSDs", fills.unwrap_or_else(|| "unknown".to_owned())),
-        ("upmaps", balancer.upmaps.to_string()),
-        ("movement", balancer.movement.as_ref().map_or("none".to_owned(), progress)),
-    ]))
+    ask(context, &ShowBalancer {}, |balancer| {
+        let fills = balancer.emptiest.zip(balancer.fullest);
+        let fills = fills.map(|(low, high)| format!("{:.1} to {:.1} % full", low * 100.0, high * 100.0));
+        table(&[
+            ("state", format!("{}: {}", balancer.state, balancer.reason)),
+            ("OSDs", fills.unwrap_or_else(|| "unknown".to_owned())),
+            ("upmaps", balancer.upmaps.to_string()),
+            ("movement", balancer.movement.as_ref().map_or("none".to_owned(), progress)),
+        ])
+    })
 }

@@ -1,10 +1,10 @@
 //! `cairn ceph`.
 
-use super::session::block_on;
-use super::{Context, Format, act, print, print_json, table};
+use super::{Context, act, table};
+use crate::cmd::ask;
 use cairn_admin::Call;
 use cairn_admin::actions::ceph;
-use cairn_admin::document::ceph::CephStatus;
+use cairn_admin::queries::cluster::ShowCeph;
 
 /// Subcommands of `cairn ceph`.
 #[derive(clap::Subcommand)]
@@ -25,14 +25,12 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 }
 
 fn status(context: &Context) -> anyhow::Result<()> {
-    let ceph = block_on(async { Ok(CephStatus::read(&context.session().await?.mon).await?) })?;
-    if context.format == Format::Json {
-        return print_json(&ceph);
-    }
-    print(&table(&[
-        ("protocol", if ceph.enabled { "on" } else { "off" }.to_owned()),
-        ("fsid", ceph.fsid),
-        ("monitors", ceph.monitors.join(" ")),
-        ("clients", if ceph.clients.is_empty() { "none".to_owned() } else { ceph.clients.join(" ") }),
-    ]))
+    ask(context, &ShowCeph {}, |ceph| {
+        table(&[
+            ("protocol", if ceph.enabled { "on" } else { "off" }.to_owned()),
+            ("fsid", ceph.fsid),
+            ("monitors", ceph.monitors.join(" ")),
+            ("clients", if ceph.clients.is_empty() { "none".to_owned() } else { ceph.clients.join(" ") }),
+        ])
+    })
 }

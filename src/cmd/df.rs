@@ -1,24 +1,15 @@
 //! `cairn df`.
 
+use super::Context;
 use super::output::columns;
-use super::session::block_on;
 use super::text::bytes;
-use super::{Context, Format, print, print_json};
-use anyhow::Context as _;
-use cairn_api::document::osds::NO_STATISTICS;
+use crate::cmd::ask;
+use cairn_admin::queries::cluster::ShowSpace;
 use cairn_api::document::space::{Loss, Space};
 
 /// Prints the space of each pool.
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let space = block_on(async {
-        let session = context.session().await?;
-        let digest = session.mon.digest().await?.context(NO_STATISTICS)?;
-        Space::new(&session.mon.osd_map().await?, &digest)
-    })?;
-    match context.format {
-        Format::Json => print_json(&space),
-        Format::Text => print(&text(&space)),
-    }
+    ask(context, &ShowSpace {}, |space| text(&space))
 }
 
 fn text(space: &Space) -> String {

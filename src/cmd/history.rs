@@ -1,24 +1,18 @@
 //! `cairn vm history` and `cairn node history`.
 
 use crate::cmd::output::columns;
-use crate::cmd::session::{block_on, now_ms};
-use crate::cmd::{Context, Format, print, print_json, text};
+use crate::cmd::session::now_ms;
+use crate::cmd::text;
 use cairn_admin::document::history::History;
-use cairn_mon_api::history::Subject;
 
 /// Most outages last seconds.
 fn duration(ms: u64) -> String {
     if ms < 60_000 { format!("{:.1} s", ms as f64 / 1e3) } else { text::age(ms) }
 }
 
-pub fn run(context: &Context, subject: Subject) -> anyhow::Result<()> {
-    let history =
-        History::new(&block_on(async { Ok(context.session().await?.mon.history(Some(subject)).await?) })?);
-    if context.format == Format::Json {
-        return print_json(&history);
-    }
+pub fn text(history: History) -> String {
     if history.events.is_empty() {
-        return print("Nothing is recorded yet.\n");
+        return "Nothing is recorded yet.\n".to_owned();
     }
     let periods = history.availability.iter().map(|it| {
         // Rounding up would hide a short outage.
@@ -33,5 +27,5 @@ pub fn run(context: &Context, subject: Subject) -> anyhow::Result<()> {
         [ago, state, event.duration_ms.map_or("-".to_owned(), duration), event.reason.clone()]
     });
     let periods = columns(["LAST", ">AVAILABLE", ">UP", ">DOWN", ">OUTAGES"], periods);
-    print(&format!("{periods}\n{}", columns([">AGO", "STATE", ">FOR", "REASON"], events)))
+    format!("{periods}\n{}", columns([">AGO", "STATE", ">FOR", "REASON"], events))
 }

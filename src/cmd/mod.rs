@@ -52,9 +52,10 @@ pub mod pool_client;
 mod provider;
 pub mod session;
 
+use cairn_admin::query::Query;
 use cairn_admin::{Action, Call, job, progress, sentence, text};
 pub use cairn_files::new_file;
-use output::{Format, ignore_broken_pipe, print, print_json, print_line, table};
+use output::{Format, ignore_broken_pipe, print, print_json, print_line, show, table};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -89,6 +90,15 @@ fn output_of<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<A::
     })?;
     print_line(context.format, &done.text, &done.output)?;
     Ok(done.output)
+}
+
+/// Answers a query, and prints that as JSON or with `text`.
+fn ask<Q: Query>(context: &Context, query: &Q, text: impl FnOnce(Q::Output) -> String) -> anyhow::Result<()> {
+    show(context.format, answer_to(context, query)?, text)
+}
+
+fn answer_to<Q: Query>(context: &Context, query: &Q) -> anyhow::Result<Q::Output> {
+    session::block_on(async { query.read(&context.reader().await?).await })
 }
 
 /// The exit code of a command with no other result than success or failure.

@@ -36,6 +36,18 @@ pub fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     print(&format!("{}\n", serde_json::to_string_pretty(value)?))
 }
 
+/// Prints a document as JSON, or with `text`.
+pub fn show<T: serde::Serialize>(
+    format: Format,
+    document: T,
+    text: impl FnOnce(T) -> String,
+) -> anyhow::Result<()> {
+    match format {
+        Format::Text => print(&text(document)),
+        Format::Json => print_json(&document),
+    }
+}
+
 /// Prints the result of a change, as a sentence or as a JSON document.
 pub fn print_line(format: Format, line: &str, document: &impl serde::Serialize) -> anyhow::Result<()> {
     match format {

@@ -3,6 +3,7 @@
 use super::Context;
 use anyhow::bail;
 use cairn_admin::Admin;
+use cairn_admin::query::Reader;
 pub use cairn_admin::session::*;
 use cairn_conf::{CONF_ENV, ClientConf, find};
 use cairn_machine::DEFAULT_DIR;
@@ -60,6 +61,11 @@ impl Context {
             // The file may be read-only on purpose.
             let _ = remember_monitors(&conf, mon).await;
         }
+    }
+
+    /// Starts a session for queries.
+    pub async fn reader(&self) -> anyhow::Result<Reader> {
+        Reader::local(&conf(self)?).await
     }
 
     /// Starts a session with the monitors.

@@ -1,8 +1,11 @@
 //! `cairn status`.
 
+use super::Context;
 use super::session::block_on;
 use super::text::{bytes, counted};
-use super::{Context, Format, print, print_json};
+use crate::cmd::show;
+use cairn_admin::queries::cluster::ShowStatus;
+use cairn_admin::query::Query;
 use cairn_api::document::balancer::progress;
 use cairn_mon_api::Status;
 use std::fmt::Write;
@@ -10,15 +13,12 @@ use std::fmt::Write;
 /// Prints the status summary of the cluster.
 pub fn run(context: &Context) -> anyhow::Result<()> {
     let status = block_on(async {
-        let session = context.session().await?;
-        let status = session.mon.status().await?;
-        context.follow_monitors(&session.mon).await;
+        let reader = context.reader().await?;
+        let status = ShowStatus {}.read(&reader).await?;
+        context.follow_monitors(&reader.mon).await;
         Ok(status)
     })?;
-    match context.format {
-        Format::Json => print_json(&status),
-        Format::Text => print(&text(&status)),
-    }
+    show(context.format, status, |status| text(&status))
 }
 
 fn text(status: &Status) -> String {

@@ -1,15 +1,15 @@
 //! `cairn user`, `cairn group` and `cairn token`: who may use the page and the API.
 
 use super::output::columns;
-use super::session::{block_on, now_ms};
-use super::{Context, Format, print, print_json, provider, text};
+use super::session::now_ms;
+use super::{Context, provider, text};
 use crate::cmd::act;
+use crate::cmd::ask;
 use cairn_admin::Call;
 use cairn_admin::actions::user;
-use cairn_api::document::{activity, users};
-use cairn_mon_api::users::UserMap;
+use cairn_admin::queries::users::{ListChanges, ListGroups, ListTokens, ListUsers};
+use cairn_admin::query::Query;
 use cairn_types::Timestamp;
-use serde::Serialize;
 
 /// Subcommands of `cairn user`.
 #[derive(clap::Subcommand)]
@@ -81,35 +81,31 @@ pub fn run_token(context: &Context, command: TokenCommand) -> anyhow::Result<()>
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let users = users::users(&read(context)?);
-    show(context, ["NAME", "ROLES", "GROUPS", ">AGE"], &users, |user| {
+    show(context, &ListUsers {}, ["NAME", "ROLES", "GROUPS", ">AGE"], |user| {
         [user.name.clone(), list(&user.roles), list(&user.groups), age(user.created_ms)]
     })
 }
 
 fn log(context: &Context) -> anyhow::Result<()> {
-    let changes = block_on(async { Ok(activity::read(&context.session().await?.mon).await?) })?;
-    if context.format == Format::Json {
-        return print_json(&changes);
-    }
-    let rows = changes.into_iter().map(|change| {
-        let why = change.failure.filter(|_| change.state == "failed");
-        let outcome = why.map_or(change.state.to_owned(), |why| format!("failed: {why}"));
-        [age(change.at_ms), change.who, change.command, outcome]
-    });
-    print(&columns([">AGE", "WHO", "COMMAND THAT DOES THE SAME", "OUTCOME"], rows))
+    ask(context, &ListChanges { last: None }, |changes| {
+        let rows = changes.into_iter().map(|change| {
+            let why = change.failure.filter(|_| change.state == "failed");
+            let outcome = why.map_or(change.state.to_owned(), |why| format!("failed: {why}"));
+            [age(change.at_ms), change.who, change.command, outcome]
+        });
+        columns([">AGE", "WHO", "COMMAND THAT DOES THE SAME", "OUTCOME"], rows)
+    })
 }
 
 fn ls_groups(context: &Context) -> anyhow::Result<()> {
-    let groups = users::groups(&read(context)?);
-    show(context, ["NAME", "ROLES", "USERS"], &groups, |group| {
+    show(context, &ListGroups {}, ["NAME", "ROLES", "USERS"], |group| {
         [group.name.clone(), list(&group.roles), list(&group.users)]
     })
 }
 
 fn ls_tokens(context: &Context) -> anyhow::Result<()> {
-    let (tokens, now) = (users::tokens(&read(context)?), Timestamp(now_ms()));
-    show(context, ["NAME", "ROLES", ">EXPIRES IN", ">AGE"], &tokens, |token| {
+    let now = Timestamp(now_ms());
+    show(context, &ListTokens {}, ["NAME", "ROLES", ">EXPIRES IN", ">AGE"], |token| {
         let left = token.expires_ms.map(|expires| match expires.since_ms(now) {
             0 => "expired".to_owned(),
             left => text::age(left),
@@ -117,10 +113,6 @@ fn ls_tokens(context: &Context) -> anyhow::Result<()> {
         let left = left.unwrap_or("-".to_owned());
         [token.name.clone(), list(&token.roles), left, age(token.created_ms)]
     })
-}
-
-fn read(context: &Context) -> anyhow::Result<UserMap> {
-    block_on(async { Ok(context.session().await?.mon.users().await?) })
 }
 
 fn age(since: Timestamp) -> String {
@@ -132,14 +124,11 @@ fn list(items: &[impl ToString]) -> String {
     if items.is_empty() { "-".to_owned() } else { items.join(", ") }
 }
 
-fn show<T: Serialize, const N: usize>(
+fn show<T, const N: usize>(
     context: &Context,
+    query: &impl Query<Output = Vec<T>>,
     names: [&str; N],
-    items: &[T],
     row: impl Fn(&T) -> [String; N],
 ) -> anyhow::Result<()> {
-    match context.format {
-        Format::Json => print_json(&items),
-        Format::Text => print(&columns(names, items.iter().map(row))),
-    }
+    ask(context, query, |items| columns(names, items.iter().map(row)))
 }

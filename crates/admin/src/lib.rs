@@ -1,6 +1,6 @@
 //! Internal to cairn's daemons and commands; not a library for other programs.
 //!
-//! What operators do with a cluster. Each [`Action`] exists once; the command line and the HTTP API only parse, call and
+//! What operators do with a cluster. Each [`Action`] and [`query::Query`] exists once; the command line and the HTTP API only parse, call and
 //! print. `docs/internals/management.md` has the reasons.
 //!
 //! | what | module |
@@ -8,6 +8,7 @@
 //! | what an action is, and who carries it out | `action`, `admin` |
 //! | requests as command lines and as JSON | `call` |
 //! | the actions, by subject | [`actions`], [`catalog`] |
+//! | what a query is, and the queries by subject | [`query`], [`queries`] |
 //! | snapshots, mirrors and backups of whole VMs | [`vm`], `io` |
 //! | what needs an image or a pool | [`dependants`] |
 //! | what commands and the API show | [`document`], [`versions`], [`placed`], [`forecast`], [`table`] |
@@ -34,6 +35,8 @@ mod last_replicas;
 pub mod name;
 pub mod passwords;
 pub mod placed;
+pub mod queries;
+pub mod query;
 mod value_type;
 pub mod versions;
 pub mod vm;

@@ -5,9 +5,10 @@ use crate::uploads::Uploads;
 use crate::{Identity, Problem};
 use axum::http::StatusCode;
 use cairn_admin::catalog::Entry;
+use cairn_admin::query::Reader;
 use cairn_admin::session::block_on;
 use cairn_admin::{Action, Admin, Call, Caller};
-use cairn_client::{Client, ClientOptions, Pool};
+use cairn_client::{ClientOptions, Pool};
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::users::UserCommand;
 use cairn_mon_api::{Reply, Request};
@@ -19,7 +20,7 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OnceCell, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
 /// Pieces of uploads that are in memory at a time, 4 MiB each.
 const PIECES_MAX: usize = 8;
@@ -27,8 +28,6 @@ const PIECES_MAX: usize = 8;
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// Longest wait for a change. It may still happen afterwards.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Longest wait for one operation on an object.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work on images that is done at the same time.
 const WORK_MAX: usize = 4;
 /// Actions on pools and images at the same time, as many long ones, and as many others, so that copies never keep a VM
@@ -46,15 +45,14 @@ pub struct Cluster {
     pub mon: MonClient,
     /// Those who can sign in here.
     pub accounts: Option<Arc<Accounts>>,
-    /// The certificate for images and figures.
-    pub options: Arc<ClientOptions>,
+    /// For images and figures. It has no roles: queries use [`Cluster::reader_for`].
+    pub reader: Reader,
     /// Images that are being uploaded here.
     pub uploads: Uploads,
     /// Permits for the pieces of uploads that are in memory.
     pub pieces: Arc<Semaphore>,
     /// The server's configuration.
     conf: PathBuf,
-    client: Arc<OnceCell<Client>>,
     work: Arc<Semaphore>,
     actions: [Arc<Semaphore>; 3],
     unfinished: Arc<Semaphore>,
@@ -71,11 +69,10 @@ impl Cluster {
         Cluster {
             mon: mon.with_timeout(READ_TIMEOUT),
             accounts,
-            options: Arc::new(options),
+            reader: Reader::new(mon.with_timeout(READ_TIMEOUT), options).with_grants(Vec::new()),
             uploads: Uploads::default(),
             pieces: Arc::new(Semaphore::new(PIECES_MAX)),
             conf,
-            client: Arc::default(),
             work: Arc::new(Semaphore::new(WORK_MAX)),
             actions: std::array::from_fn(|_| Arc::new(Semaphore::new(ACTIONS_MAX))),
             unfinished: Arc::new(Semaphore::new(UNFINISHED_MAX)),
@@ -129,8 +126,9 @@ impl Cluster {
         let place = place.map_err(|_| busy(format!("{ACTIONS_MAX} other actions are in progress")))?;
         let is_user = self.accounts.is_some() && !caller.is_program;
         let caller = Caller { name: caller.name.clone(), grants: caller.grants.clone(), is_user, waits };
-        let admin = Admin::remote(self.mon.with_timeout(CHANGE_TIMEOUT), (*self.options).clone(), caller)
-            .served_from(conf);
+        let admin =
+            Admin::remote(self.mon.with_timeout(CHANGE_TIMEOUT), (*self.reader.options).clone(), caller)
+                .served_from(conf);
         let (sender, ended) = oneshot::channel();
         let unfinished = self.unfinished.clone();
         let run = async move || {
@@ -222,17 +220,14 @@ impl Cluster {
         ended?.map_err(Into::into)
     }
 
-    /// The session with the OSDs.
-    pub async fn client(&self) -> Result<&Client, Problem> {
-        Ok(self.client.get_or_try_init(|| Client::connect(&self.options)).await?)
+    /// What answers the queries of a caller.
+    pub fn reader_for(&self, caller: &Identity) -> Reader {
+        self.reader.clone().with_grants(caller.grants.clone())
     }
 
-    /// The objects of a pool.
+    /// The objects of a pool, for a route that has checked its right on that pool.
     pub async fn pool(&self, name: &str) -> Result<Pool, Problem> {
-        let client = self.client().await?;
-        // Another pool may have got the name a moment ago.
-        client.refresh().await?;
-        Ok(client.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
+        Ok(self.reader.pool(name).await?)
     }
 
     /// Records in the cluster who has changed something, with the command that does the same.

@@ -82,7 +82,7 @@ async fn ask_one(
 ) -> Result<FiguresReply, Problem> {
     let answered = timeout(patience, async {
         let name = EntityName::new(EntityKind::Mgr, name).map_err(|error| error.to_string())?;
-        let config = Config::new(cluster.options.identity.clone(), None);
+        let config = Config::new(cluster.reader.options.identity.clone(), None);
         let endpoint = Endpoint::bind(config).await.map_err(|error| error.to_string())?;
         let (inbox, mut answers) = mpsc::channel(1);
         let (expect, receive) = (Expect::Entity(name), Receive::Channel(inbox));

@@ -1,6 +1,5 @@
 //! Errors as RFC 9457 describes them.
 
-use crate::document::images::ListError;
 use axum::Json;
 use axum::body::to_bytes;
 use axum::extract::Request;
@@ -137,15 +136,6 @@ impl From<ImageError> for Problem {
             _ => StatusCode::CONFLICT,
         };
         Problem::new(status, error.to_string())
-    }
-}
-
-impl From<ListError> for Problem {
-    fn from(error: ListError) -> Problem {
-        match error {
-            ListError::Client(error) => error.into(),
-            ListError::Image(error) => error.into(),
-        }
     }
 }
 

@@ -12,7 +12,7 @@ use cairn_mon_api::rights::{Path, Right};
 pub enum Need {
     /// A right on a path. Names between braces are those of the route's path.
     Right(Right, &'static str),
-    /// To see a path, or something below it. The handler leaves out what the caller may not see, by [`visible`].
+    /// To see a path, or something below it. The handler leaves out what the caller may not see.
     SomeOf(&'static str),
     /// To change a path, or something below it. The action checks what its request names.
     ChangeSomeOf(&'static str),
@@ -89,18 +89,6 @@ fn no_such_name() -> Problem {
     Problem::new(StatusCode::NOT_FOUND, "there is nothing with such a name".to_owned())
 }
 
-/// Keeps what a caller may see of a list. `name` returns the name that an item has below `path`.
-pub fn visible<T>(caller: &Identity, path: &str, items: Vec<T>, name: impl Fn(&T) -> String) -> Vec<T> {
-    if path.parse().is_ok_and(|path| caller.may(Right::View, &path)) {
-        return items;
-    }
-    let template = format!("{path}/{{name}}");
-    let is_visible = |item: &T| {
-        fill(&template, &[("name", &name(item)[..])]).is_some_and(|path| caller.may(Right::View, &path))
-    };
-    items.into_iter().filter(is_visible).collect()
-}
-
 /// Refuses a caller without a right. Routes call it for what only the body of a request names.
 pub fn require(caller: &Identity, right: Right, path: &Path) -> Result<(), Problem> {
     if caller.may(right, path) {
@@ -131,22 +119,6 @@ fn fill(template: &str, params: &[(&str, &str)]) -> Option<Path> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_mon_api::rights::{Grant, Role};
-
-    #[test]
-    fn a_list_has_what_its_reader_may_see() {
-        let shown = |grants: &[(&str, Role)]| {
-            let grant = |(path, role): &(&str, Role)| Grant { path: path.parse().unwrap(), role: *role };
-            let grants = grants.iter().map(grant).collect();
-            let caller = Identity { name: "ben".to_owned(), grants, is_program: false };
-            let names = vec!["web", "web-1", "web-1/a", "db"];
-            visible(&caller, "/vms", names, ToString::to_string).join(" ")
-        };
-        assert_eq!(shown(&[("/", Role::Viewer)]), "web web-1 web-1/a db");
-        assert_eq!(shown(&[("/vms", Role::VmOperator)]), "web web-1 web-1/a db");
-        assert_eq!(shown(&[("/vms/web-1", Role::Viewer), ("/pools/db", Role::Admin)]), "web-1");
-        assert_eq!(shown(&[]), "");
-    }
 
     #[test]
     fn a_name_cannot_reach_another_path() {

@@ -1,16 +1,14 @@
 //! `cairn auth ls`.
 
+use crate::cmd::Context;
+use crate::cmd::ask;
 use crate::cmd::output::columns;
-use crate::cmd::session::block_on;
-use crate::cmd::{Context, Format, print, print_json};
-use cairn_admin::document::clients::KeyOwner;
+use cairn_admin::queries::users::ListClients;
 use cairn_types::Timestamp;
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let all = block_on(async { Ok(KeyOwner::all(&context.session().await?.mon).await?) })?;
-    match context.format {
-        Format::Json => print_json(&all),
-        Format::Text => print(&columns(
+    ask(context, &ListClients {}, |all| {
+        columns(
             ["NAME", "KIND", "MAY USE", "EXPIRES", "STATE"],
             all.into_iter().map(|owner| {
                 let may_use = match owner.kind {
@@ -21,6 +19,6 @@ pub fn run(context: &Context) -> anyhow::Result<()> {
                 let expires = owner.expires.map_or("-".to_owned(), |ms| Timestamp(ms).to_string());
                 [owner.name, owner.kind.to_owned(), may_use, expires, owner.state.to_owned()]
             }),
-        )),
-    }
+        )
+    })
 }

@@ -5,9 +5,11 @@ mod host;
 use super::output::columns;
 use super::session::block_on;
 use super::{Context, Format, act, print, print_json};
+use crate::cmd::answer_to;
 use cairn_admin::Call;
 use cairn_admin::actions::firewall;
-use cairn_admin::document::firewall::{FirewallRule, VmFirewall, of_tags};
+use cairn_admin::document::firewall::{FirewallRule, VmFirewall};
+use cairn_admin::queries::vms::ListFirewallRules;
 use cairn_ha::VmName;
 
 /// Subcommands of `cairn firewall`.
@@ -35,13 +37,12 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 }
 
 fn ls(context: &Context, vm: Option<&VmName>) -> anyhow::Result<()> {
-    let rules = block_on(async {
-        let session = context.session().await?;
-        Ok(match vm {
-            Some(vm) => VmFirewall::new(&session.mon.vm(vm).await?).rules,
-            None => of_tags(&session.mon).await?,
-        })
-    })?;
+    let rules = match vm {
+        Some(vm) => {
+            block_on(async { Ok(VmFirewall::new(&context.session().await?.mon.vm(vm).await?).rules) })?
+        }
+        None => answer_to(context, &ListFirewallRules {})?,
+    };
     if context.format == Format::Json {
         return print_json(&rules);
     }

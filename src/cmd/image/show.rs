@@ -1,12 +1,14 @@
 //! `cairn image ls` and `cairn image info`.
 
 use super::ImageName;
+use crate::cmd::answer_to;
 use crate::cmd::output::columns;
-use crate::cmd::pool_client::{OPERATION_TIMEOUT, client, pool};
+use crate::cmd::pool_client::pool;
 use crate::cmd::session::block_on;
 use crate::cmd::text::bytes;
 use crate::cmd::{Context, Format, print, print_json, table};
 use anyhow::bail;
+use cairn_admin::queries::images::ListImages;
 use cairn_api::document::images::{self, Image, Listed, Parent, Unfinished, Unreadable};
 use cairn_client::image;
 
@@ -30,12 +32,11 @@ fn parent(image: &Image) -> Option<String> {
 }
 
 pub fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
-    let images = block_on(async {
-        Ok(match &args.pool {
-            Some(name) => images::of_pool(&pool(context, name).await?, name).await?,
-            None => images::of_all(&client(context).await?, OPERATION_TIMEOUT).await?,
-        })
-    })?;
+    let images = match &args.pool {
+        // It may be a namespace, and must exist.
+        Some(name) => block_on(async { Ok(images::of_pool(&pool(context, name).await?, name).await?) })?,
+        None => answer_to(context, &ListImages { pool: None })?,
+    };
     show(context, args, &images)?;
     // The others are shown, but who asked for all of them has to know.
     for listed in &images {

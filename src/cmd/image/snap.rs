@@ -1,16 +1,15 @@
 //! `cairn image snap`: manages the snapshots of an image.
 
 use super::ImageName;
+use crate::cmd::Context;
 use crate::cmd::act;
+use crate::cmd::ask;
 use crate::cmd::output::columns;
-use crate::cmd::pool_client::pool;
-use crate::cmd::session::{block_on, now_ms};
+use crate::cmd::session::now_ms;
 use crate::cmd::text::{age, bytes};
-use crate::cmd::{Context, Format, print, print_json};
 use cairn_admin::Call;
 use cairn_admin::actions::snap;
-use cairn_api::document::images;
-use cairn_client::image::{self, PROTECTED};
+use cairn_admin::queries::images::ListSnapshots;
 
 /// Subcommands of `cairn image snap`.
 #[derive(clap::Subcommand)]
@@ -47,17 +46,12 @@ pub struct Ls {
 }
 
 fn ls(context: &Context, name: &ImageName) -> anyhow::Result<()> {
-    let snaps =
-        block_on(async { Ok(image::snapshots(&pool(context, &name.pool).await?, &name.image).await?) })?;
-    match context.format {
-        Format::Json => print_json(&snaps.into_iter().map(images::Snapshot::from).collect::<Vec<_>>()),
-        Format::Text => print(&columns(
-            ["NAME", ">SIZE", ">AGE", ">CLONES", "PROTECTED"],
-            snaps.into_iter().map(|snap| {
-                let protected = if snap.protection == PROTECTED { "yes" } else { "" };
-                let since = age(now_ms().saturating_sub(snap.created.0));
-                [snap.name, bytes(snap.size), since, snap.children.to_string(), protected.to_owned()]
-            }),
-        )),
-    }
+    ask(context, &ListSnapshots { pool: name.pool.clone(), name: name.image.clone() }, |snaps| {
+        let rows = snaps.into_iter().map(|snap| {
+            let protected = if snap.protected { "yes" } else { "" };
+            let since = age(now_ms().saturating_sub(snap.created_ms.0));
+            [snap.snapshot, bytes(snap.size), since, snap.clones.to_string(), protected.to_owned()]
+        });
+        columns(["NAME", ">SIZE", ">AGE", ">CLONES", "PROTECTED"], rows)
+    })
 }

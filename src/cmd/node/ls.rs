@@ -1,42 +1,42 @@
 //! `cairn node ls` and `cairn node show`.
 
 use super::disks::rows;
+use crate::cmd::ask;
 use crate::cmd::output::columns;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use anyhow::Context as _;
+use cairn_admin::queries::nodes::ListNodes;
 use cairn_api::document::disks::Disk;
 use cairn_api::document::machines::{Machine, Report, machines};
 use cairn_types::HostName;
 
 pub fn ls(context: &Context) -> anyhow::Result<()> {
-    let machines = block_on(async { Ok(machines(&context.session().await?.mon).await?) })?;
-    if context.format == Format::Json {
-        return print_json(&machines.iter().map(|(machine, _)| machine).collect::<Vec<_>>());
-    }
-    print(&columns(
-        [
-            "NAME", "STATE", "ADDRESS", "MONITOR", "MGR", ">OSDS UP", "VERSION", ">LOAD", ">DISKS", ">EMPTY",
-            ">CLOCK",
-        ],
-        machines.iter().map(|(machine, _)| {
-            let report = machine.report.as_ref();
-            let of_report = |show: fn(&Report) -> String| report.map_or("-".to_owned(), show);
+    ask(context, &ListNodes {}, |machines| {
+        columns(
             [
-                machine.name.clone(),
-                machine.state.unwrap_or("-").to_owned(),
-                machine.address.map_or("-".to_owned(), |address| address.to_string()),
-                machine.mon.unwrap_or("-").to_owned(),
-                machine.mgr.unwrap_or("-").to_owned(),
-                osds_up(machine),
-                machine.version.clone().unwrap_or("-".to_owned()),
-                of_report(|report| format!("{:.2}", report.load)),
-                of_report(|report| report.disk_count.to_string()),
-                of_report(|report| report.disks_empty.to_string()),
-                of_report(|report| clock(report.clock_ahead_ms)),
-            ]
-        }),
-    ))
+                "NAME", "STATE", "ADDRESS", "MONITOR", "MGR", ">OSDS UP", "VERSION", ">LOAD", ">DISKS",
+                ">EMPTY", ">CLOCK",
+            ],
+            machines.iter().map(|machine| {
+                let report = machine.report.as_ref();
+                let of_report = |show: fn(&Report) -> String| report.map_or("-".to_owned(), show);
+                [
+                    machine.name.clone(),
+                    machine.state.unwrap_or("-").to_owned(),
+                    machine.address.map_or("-".to_owned(), |address| address.to_string()),
+                    machine.mon.unwrap_or("-").to_owned(),
+                    machine.mgr.unwrap_or("-").to_owned(),
+                    osds_up(machine),
+                    machine.version.clone().unwrap_or("-".to_owned()),
+                    of_report(|report| format!("{:.2}", report.load)),
+                    of_report(|report| report.disk_count.to_string()),
+                    of_report(|report| report.disks_empty.to_string()),
+                    of_report(|report| clock(report.clock_ahead_ms)),
+                ]
+            }),
+        )
+    })
 }
 
 pub fn show(context: &Context, name: &HostName) -> anyhow::Result<()> {
@@ -44,11 +44,10 @@ pub fn show(context: &Context, name: &HostName) -> anyhow::Result<()> {
     let found = machines.into_iter().find(|(machine, _)| machine.name == name.as_str());
     let (machine, disks) =
         found.with_context(|| format!("there is no machine {name}; `cairn node ls` lists them"))?;
+    let disks: Vec<Disk> = disks.iter().map(|disk| Disk::new(&machine.name, disk)).collect();
     if context.format == Format::Json {
         let mut shown = serde_json::to_value(&machine)?;
-        shown["disks"] = serde_json::to_value(
-            disks.iter().map(|disk| Disk::new(&machine.name, disk)).collect::<Vec<_>>(),
-        )?;
+        shown["disks"] = serde_json::to_value(disks)?;
         return print_json(&shown);
     }
     let or_none = |text: Option<String>| text.unwrap_or("-".to_owned());
@@ -77,7 +76,7 @@ pub fn show(context: &Context, name: &HostName) -> anyhow::Result<()> {
             ("last heard", format!("{} ago", text::age(report.silent_ms))),
         ]);
     }
-    print(&format!("{}\n{}", table(&lines), rows(disks.iter().map(|disk| (machine.name.as_str(), disk)))))
+    print(&format!("{}\n{}", table(&lines), rows(&disks)))
 }
 
 fn osds_up(machine: &Machine) -> String {

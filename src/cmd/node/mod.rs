@@ -41,7 +41,6 @@ use cairn_machine::opener::{Opener, RecoveryArg};
 use cairn_machine::osd::{NewOsd, create};
 use cairn_machine::store::Disk;
 use cairn_machine::{NODE_DIR, dir_option, is_service, start_command};
-use cairn_mon_api::history::Subject;
 use cairn_node::systemd;
 use cairn_store::keys::RecoveryKey;
 use cairn_types::{Fsid, HostName, IpAddrs};
@@ -108,7 +107,9 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Invite(args) => invite::run(context, &args)?,
         Command::Join(args) => join::run(context, &args)?,
         Command::Rejoin(args) => rejoin::run(context, &args)?,
-        Command::History { name } => super::history::run(context, Subject::Node(name))?,
+        Command::History { name } => {
+            super::ask(context, &cairn_admin::queries::nodes::ShowHistory { name }, super::history::text)?
+        }
         Command::Ls => ls::ls(context)?,
         Command::Show { name } => ls::show(context, &name)?,
         Command::Disks(args) => disks::run(context, &args)?,

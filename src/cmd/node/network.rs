@@ -1,12 +1,12 @@
 //! `cairn node interfaces` and the commands that change interfaces.
 
+use crate::cmd::ask;
 use crate::cmd::output::columns;
-use crate::cmd::session::block_on;
-use crate::cmd::{Context, Format, act, print, print_json};
-use anyhow::bail;
+use crate::cmd::{Context, act};
 use cairn_admin::Call;
 use cairn_admin::actions::{bridge, network};
-use cairn_admin::document::interfaces::{self, Interface};
+use cairn_admin::document::interfaces::Interface;
+use cairn_admin::queries::nodes::ListInterfaces;
 use cairn_types::HostName;
 
 /// Subcommands of `cairn node bridge`.
@@ -53,17 +53,6 @@ pub struct Args {
 }
 
 pub fn list(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let mut nodes = block_on(async {
-        let session = context.session().await?;
-        Ok(session.mon.node_reports().await?)
-    })?;
-    if let Some(name) = &args.node {
-        nodes.retain(|node| node.name == *name && node.report.is_some());
-        if nodes.is_empty() {
-            bail!("{name} has not reported its interfaces: `cairn node ls` shows whether it is up");
-        }
-    }
-    let all: Vec<Interface> = nodes.iter().flat_map(interfaces::of).collect();
     let list = |words: &[String]| if words.is_empty() { "-".to_owned() } else { words.join(", ") };
     let row = |it: Interface| {
         let kind = if it.managed { format!("{} (cairn)", it.kind) } else { it.kind };
@@ -78,11 +67,10 @@ pub fn list(context: &Context, args: &Args) -> anyhow::Result<()> {
             list(&it.gateways),
         ]
     };
-    match context.format {
-        Format::Json => print_json(&all),
-        Format::Text => print(&columns(
+    ask(context, &ListInterfaces { node: args.node.clone() }, |all| {
+        columns(
             ["NODE", "NAME", "KIND", "STATE", ">MTU", "PORTS", "ADDRESSES", "GATEWAY"],
             all.into_iter().map(row),
-        )),
-    }
+        )
+    })
 }

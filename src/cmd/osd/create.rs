@@ -1,14 +1,15 @@
 //! `cairn osd create`.
 
 use crate::cmd::act;
-use crate::cmd::node::disks::{list, rows};
+use crate::cmd::node::disks::rows;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json, sentence};
 use anyhow::{Context as _, bail};
 use cairn_admin::Call;
 use cairn_admin::actions::osd_disk::Create;
-use cairn_mon_api::{Content, Disk};
-use cairn_types::HostName;
+use cairn_admin::document::disks::Disk;
+use cairn_admin::queries::nodes::ListDisks;
+use cairn_admin::query::Query;
 use futures_util::future::join_all;
 use serde_json::json;
 use std::io::{IsTerminal, Write, stdin};
@@ -35,9 +36,8 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
 
 /// Creates an OSD on each empty disk of one machine, or of all.
 async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Result<()> {
-    let session = context.session().await?;
-    let mut disks = list(&session, like.node.as_ref()).await?;
-    disks.retain(|(_, disk)| disk.content == Content::Empty);
+    let mut disks = ListDisks { node: like.node.clone() }.read(&context.reader().await?).await?;
+    disks.retain(|disk| disk.state == "empty");
     if disks.is_empty() {
         bail!("there is no empty disk: `cairn node disks` shows what is on each");
     }
@@ -45,14 +45,15 @@ async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Resu
         confirm(&disks)?;
     }
     // All machines work at the same time.
-    let created = join_all(disks.iter().map(async |(node, disk)| {
+    let created = join_all(disks.iter().map(async |disk| {
         let call = Call::<Create>::from_json(
-            &json!({"node": node, "device": disk.path, "serial": disk.serial, "class": like.class, "osds_per_device": like.osds_per_device, "no_encryption": like.no_encryption}),
+            &json!({"node": disk.node, "device": disk.path, "serial": disk.serial, "class": like.class, "osds_per_device": like.osds_per_device, "no_encryption": like.no_encryption}),
         )?;
         context.admin(None).await?.carry_out(&call).await?.output.osd.context("no OSD was made")
     }));
     let (mut made, mut failed) = (Vec::new(), 0);
-    for ((node, disk), created) in disks.iter().zip(created.await) {
+    for (disk, created) in disks.iter().zip(created.await) {
+        let node = &disk.node;
         match created {
             Ok(osd) => {
                 if context.format == Format::Text {
@@ -80,7 +81,7 @@ async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Resu
 }
 
 /// Shows the disks, and asks whether to go on.
-fn confirm(disks: &[(HostName, Disk)]) -> anyhow::Result<()> {
+fn confirm(disks: &[Disk]) -> anyhow::Result<()> {
     if !stdin().is_terminal() {
         bail!(
             "add --yes to create an OSD on each empty disk: `cairn node disks` lists them, {} now",
@@ -88,7 +89,7 @@ fn confirm(disks: &[(HostName, Disk)]) -> anyhow::Result<()> {
         );
     }
     let mut out = std::io::stderr().lock();
-    write!(out, "{}", rows(disks.iter().map(|(node, disk)| (node.as_str(), disk))))?;
+    write!(out, "{}", rows(disks))?;
     write!(out, "Create an OSD on each of these disks? [y/N] ")?;
     out.flush()?;
     let mut answer = String::new();

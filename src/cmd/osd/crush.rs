@@ -1,10 +1,10 @@
 //! `cairn osd crush`: reads and edits the CRUSH map of a running cluster.
 
-use crate::cmd::session::block_on;
-use crate::cmd::{Context, Format, act, print, print_json};
+use crate::cmd::ask;
+use crate::cmd::{Context, act};
 use cairn_admin::Call;
 use cairn_admin::actions::crush;
-use cairn_admin::document::crush::Crush;
+use cairn_admin::queries::cluster::ShowCrush;
 
 /// Subcommands of `cairn osd crush`.
 #[derive(clap::Subcommand)]
@@ -23,15 +23,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Class(call) => act(context, &call),
         Command::Rack(call) => act(context, &call),
         Command::Weight(call) => act(context, &call),
-        Command::Get => get(context),
+        Command::Get => ask(context, &ShowCrush {}, |crush| crush.map),
         Command::Set(call) => act(context, &call),
-    }
-}
-
-fn get(context: &Context) -> anyhow::Result<()> {
-    let crush = block_on(async { Crush::of(&context.session().await?.mon.osd_map().await?) })?;
-    match context.format {
-        Format::Json => print_json(&crush),
-        Format::Text => print(&crush.map),
     }
 }

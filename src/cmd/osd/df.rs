@@ -1,36 +1,25 @@
 //! `cairn osd df`.
 
+use crate::cmd::Context;
+use crate::cmd::ask;
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on};
 use crate::cmd::text::bytes;
-use crate::cmd::{Context, Format, print, print_json};
-use anyhow::Context as _;
-use cairn_api::document::osds::{NO_STATISTICS, OsdUsage, Osds, total};
-use cairn_types::{Digest, OsdMap, OsdStat};
-
-async fn read(session: &Session) -> anyhow::Result<(OsdMap, Digest, Osds)> {
-    let digest = session.mon.digest().await?.context(NO_STATISTICS)?;
-    let map = session.mon.osd_map().await?;
-    let osds = Osds::new(&map, &digest).with_devices(&session.mon.node_reports().await?);
-    Ok((map, digest, osds))
-}
+use cairn_admin::document::osds::Usage;
+use cairn_admin::queries::cluster::ShowOsds;
+use cairn_api::document::osds::{OsdUsage, Osds};
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let (map, digest, osds) = block_on(async { read(&context.session().await?).await })?;
-    match context.format {
-        Format::Json => print_json(&osds),
-        Format::Text => print(&text(&map, &digest, &osds)),
-    }
+    ask(context, &ShowOsds {}, |osds| text(&osds))
 }
 
-fn share(stat: &OsdStat) -> f64 {
+fn share(stat: &Usage) -> f64 {
     stat.used_bytes as f64 / stat.total_bytes.max(1) as f64
 }
 
-fn text(map: &OsdMap, digest: &Digest, osds: &Osds) -> String {
-    let all = total(map, digest);
-    let row = |name: String, reweight: String, stat: Option<&OsdStat>, osd: Option<&OsdUsage>| {
-        let figure = |figure: fn(&OsdStat) -> String| stat.map_or_else(|| "-".to_owned(), figure);
+fn text(osds: &Osds) -> String {
+    let all = &osds.total;
+    let row = |name: String, reweight: String, stat: Option<&Usage>, osd: Option<&OsdUsage>| {
+        let figure = |figure: fn(&Usage) -> String| stat.map_or_else(|| "-".to_owned(), figure);
         let own = |cell: fn(&OsdUsage) -> Option<String>| {
             osd.map_or_else(String::new, |osd| cell(osd).unwrap_or_else(|| "-".to_owned()))
         };
@@ -39,12 +28,12 @@ fn text(map: &OsdMap, digest: &Digest, osds: &Osds) -> String {
             reweight,
             figure(|stat| bytes(stat.total_bytes)),
             figure(|stat| bytes(stat.used_bytes)),
-            figure(|stat| bytes(stat.total_bytes.saturating_sub(stat.used_bytes))),
+            figure(|stat| bytes(stat.avail_bytes)),
             figure(|stat| format!("{:.2}", 100.0 * share(stat))),
             // The fill level relative to the average; 1.00 is average.
             stat.map_or_else(
                 || "-".to_owned(),
-                |stat| format!("{:.2}", share(stat) / share(&all).max(f64::EPSILON)),
+                |stat| format!("{:.2}", share(stat) / share(all).max(f64::EPSILON)),
             ),
             figure(|stat| stat.pgs.to_string()),
             osd.map_or("", |osd| osd.state).to_owned(),
@@ -58,10 +47,11 @@ fn text(map: &OsdMap, digest: &Digest, osds: &Osds) -> String {
             }),
         ]
     };
-    let osds = map.osds.iter().zip(&osds.osds).map(|((osd, info), usage)| {
-        row(osd.to_string(), info.weight.to_string(), digest.osds.get(osd), Some(usage))
-    });
-    let sum = row("TOTAL".to_owned(), String::new(), Some(&all), None);
+    let osds = osds
+        .osds
+        .iter()
+        .map(|osd| row(osd.id.to_string(), format!("{:.5}", osd.reweight), osd.usage.as_ref(), Some(osd)));
+    let sum = row("TOTAL".to_owned(), String::new(), Some(all), None);
     columns(
         [
             "OSD",
@@ -86,7 +76,7 @@ fn text(map: &OsdMap, digest: &Digest, osds: &Osds) -> String {
 mod tests {
     use super::*;
     use cairn_mon_api::{Content, Disk, NodeId, NodeReport, NodeStatus};
-    use cairn_types::{CrushBlob, Fsid, OsdId, OsdInfo, OsdUuid, Timestamp};
+    use cairn_types::{CrushBlob, Digest, Fsid, OsdId, OsdInfo, OsdMap, OsdStat, OsdUuid, Timestamp};
 
     #[test]
     fn one_that_has_not_reported_is_shown_without_figures() {
@@ -122,7 +112,7 @@ mod tests {
             clock_ahead_ms: 0,
             report,
         };
-        let text = text(&map, &digest, &Osds::new(&map, &digest).with_devices(&[node]));
+        let text = text(&Osds::new(&map, &digest).with_devices(&[node]));
         let fields: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(
             fields[1],

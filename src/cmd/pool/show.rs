@@ -1,10 +1,12 @@
 //! `cairn pool ls` and `cairn pool show`.
 
 use super::find;
+use crate::cmd::ask;
 use crate::cmd::output::columns;
 use crate::cmd::session::{Session, block_on};
 use crate::cmd::text::bytes;
 use crate::cmd::{Context, Format, print, print_json, table};
+use cairn_admin::queries::cluster::ListPools;
 use cairn_api::document::pools;
 use cairn_types::{Digest, OsdMap, Pool, PoolStat};
 
@@ -21,43 +23,41 @@ async fn read(session: &Session) -> anyhow::Result<(OsdMap, Digest)> {
 
 /// Lists the pools.
 pub fn list(context: &Context) -> anyhow::Result<()> {
-    let (map, digest) = block_on(async { read(&context.session().await?).await })?;
-    if context.format == Format::Json {
-        return print_json(&pools::all(&map, &digest));
-    }
-    let rows = map.pools.iter().map(|(id, pool)| {
-        let figure =
-            |figure: fn(&PoolStat) -> String| digest.pools.get(id).map_or_else(|| "-".to_owned(), figure);
-        [
-            pool.name.clone(),
-            id.to_string(),
-            format!("{}/{}", pool.size, pool.min_size),
-            pool.pg_num.to_string(),
-            figure(|stat| stat.objects.to_string()),
-            figure(|stat| bytes(stat.stored_bytes)),
-            figure(|stat| bytes(stat.used_bytes)),
-            pool.application.clone(),
-            pool.coding.code.map_or("-".to_owned(), |code| code.to_string()),
-            bytes(digest.pools.get(id).map_or(0, |stat| stat.space.saved_bytes(pool.size.into()))),
-            figure(|stat| bytes(stat.space.provisioned_bytes)),
-        ]
-    });
-    print(&columns(
-        [
-            "NAME",
-            ">ID",
-            ">SIZE/MIN",
-            ">PGS",
-            ">OBJECTS",
-            ">STORED",
-            ">USED",
-            "APPLICATION",
-            "CODE",
-            ">SAVED",
-            ">PROVISIONED",
-        ],
-        rows,
-    ))
+    ask(context, &ListPools {}, |pools| {
+        let rows = pools.iter().map(|pool| {
+            let figure =
+                |figure: fn(&PoolStat) -> String| pool.stats.as_ref().map_or_else(|| "-".to_owned(), figure);
+            [
+                pool.name.clone(),
+                pool.id.to_string(),
+                format!("{}/{}", pool.size, pool.min_size),
+                pool.pg_num.to_string(),
+                figure(|stat| stat.objects.to_string()),
+                figure(|stat| bytes(stat.stored_bytes)),
+                figure(|stat| bytes(stat.used_bytes)),
+                pool.application.clone(),
+                pool.coding.clone().unwrap_or("-".to_owned()),
+                bytes(pool.stats.map_or(0, |stat| stat.space.saved_bytes(pool.size.into()))),
+                figure(|stat| bytes(stat.space.provisioned_bytes)),
+            ]
+        });
+        columns(
+            [
+                "NAME",
+                ">ID",
+                ">SIZE/MIN",
+                ">PGS",
+                ">OBJECTS",
+                ">STORED",
+                ">USED",
+                "APPLICATION",
+                "CODE",
+                ">SAVED",
+                ">PROVISIONED",
+            ],
+            rows,
+        )
+    })
 }
 
 /// Shows one pool.

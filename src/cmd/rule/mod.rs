@@ -1,13 +1,13 @@
 //! `cairn rule`: where VMs may run.
 
+use super::Context;
 use super::output::columns;
-use super::session::block_on;
-use super::{Context, Format, print, print_json};
 use crate::cmd::act;
+use crate::cmd::ask;
 use cairn_admin::Call;
 use cairn_admin::actions::rule;
-use cairn_admin::document::rules;
-use cairn_ha::Rule;
+use cairn_admin::document::rules::HaRule;
+use cairn_admin::queries::vms::ListRules;
 
 /// Subcommands of `cairn rule`.
 #[derive(clap::Subcommand)]
@@ -47,29 +47,16 @@ pub fn add(context: &Context, command: Add) -> anyhow::Result<()> {
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let state = block_on(async { Ok(context.session().await?.mon.vms().await?) })?;
-    match context.format {
-        Format::Json => print_json(&rules::all(&state)),
-        Format::Text => print(&columns(
-            [">RULE", "VMS", "RUN"],
-            state.rules.iter().map(|(id, rule)| {
-                let vms: Vec<String> = rule.vms().iter().map(ToString::to_string).collect();
-                [id.to_string(), vms.join(", "), describe(rule)]
-            }),
-        )),
-    }
+    ask(context, &ListRules {}, |rules| {
+        let rows = rules.iter().map(|rule| [rule.rule.to_string(), rule.vms.join(", "), describe(rule)]);
+        columns([">RULE", "VMS", "RUN"], rows)
+    })
 }
 
-fn describe(rule: &Rule) -> String {
-    match rule {
-        Rule::Together(_) => "together".to_owned(),
-        Rule::Apart(_) => "apart".to_owned(),
-        Rule::Nodes { nodes, is_strict, has_failback, .. } => {
-            let nodes: Vec<String> =
-                nodes.iter().map(|(node, priority)| format!("{node}={priority}")).collect();
-            let strict = if *is_strict { ", and nowhere else" } else { "" };
-            let failback = if *has_failback { "" } else { ", without failback" };
-            format!("on {}{strict}{failback}", nodes.join(", "))
-        }
-    }
+fn describe(rule: &HaRule) -> String {
+    let Some(nodes) = &rule.nodes else { return rule.kind.to_owned() };
+    let nodes: Vec<String> = nodes.iter().map(|(node, priority)| format!("{node}={priority}")).collect();
+    let strict = if rule.strict == Some(true) { ", and nowhere else" } else { "" };
+    let failback = if rule.failback == Some(true) { "" } else { ", without failback" };
+    format!("on {}{strict}{failback}", nodes.join(", "))
 }

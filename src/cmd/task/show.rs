@@ -1,11 +1,13 @@
 //! `cairn task ls` and `cairn task show`.
 
+use crate::cmd::ask;
 use crate::cmd::output::columns;
 use crate::cmd::session::{block_on, now_ms};
-use crate::cmd::{Context, Format, print, print_json, table, text};
+use crate::cmd::{Context, table, text};
+use cairn_admin::document::tasks::{Progress, Task};
+use cairn_admin::queries::nodes::ListTasks;
 use cairn_admin::task::{find, progress};
-use cairn_api::document::tasks as document;
-use cairn_mon_api::{Outcome, Output, Task, TaskId, TaskState};
+use cairn_mon_api::TaskId;
 use cairn_types::{HostName, Timestamp};
 
 /// Selects tasks.
@@ -20,55 +22,44 @@ pub struct LsArgs {
 }
 
 pub fn ls(context: &Context, args: &LsArgs) -> anyhow::Result<()> {
-    let mut tasks = block_on(async { Ok(context.session().await?.mon.tasks(None).await?) })?;
-    tasks.retain(|(_, task)| {
-        args.node.as_ref().is_none_or(|node| *node == task.node) && (task.is_open() || !args.open)
-    });
-    match context.format {
-        Format::Json => {
-            print_json(&tasks.iter().map(|(id, task)| document::Task::new(*id, task)).collect::<Vec<_>>())
-        }
-        Format::Text => {
-            let row = |(id, task): &(TaskId, Task)| {
-                let (age, state) = (age(task.asked_at), state(&task.state));
-                [id.to_string(), task.node.to_string(), task.work.to_string(), age, state]
-            };
-            print(&columns([">TASK", "NODE", "WORK", ">AGE", "STATE"], tasks.iter().map(row)))
-        }
-    }
+    ask(context, &ListTasks { node: args.node.clone(), open: Some(args.open) }, |tasks| {
+        let row = |it: Task| {
+            [it.task.to_string(), it.node.to_string(), it.work, age(it.asked_ms), state(&it.state)]
+        };
+        columns([">TASK", "NODE", "WORK", ">AGE", "STATE"], tasks.into_iter().map(row))
+    })
 }
 
 pub fn show(context: &Context, id: TaskId) -> anyhow::Result<()> {
-    let task = block_on(async { find(&context.session().await?, id).await })?;
-    match context.format {
-        Format::Json => print_json(&document::Task::new(id, &task)),
-        Format::Text => print(&table(&[
+    let task = Task::new(id, &block_on(async { find(&context.session().await?, id).await })?);
+    crate::cmd::show(context.format, task, |task| {
+        table(&[
             ("task", id.to_string()),
             ("node", task.node.to_string()),
-            ("work", task.work.to_string()),
-            ("command", task.command.clone()),
-            ("asked by", document::Task::new(id, &task).user),
-            ("age", age(task.asked_at)),
+            ("work", task.work),
+            ("command", task.command),
+            ("asked by", task.user),
+            ("age", age(task.asked_ms)),
             ("state", state(&task.state)),
-        ])),
-    }
+        ])
+    })
 }
 
 fn age(since: Timestamp) -> String {
     text::age(Timestamp(now_ms()).since_ms(since))
 }
 
-fn state(state: &TaskState) -> String {
+fn state(state: &Progress) -> String {
     match state {
-        TaskState::Waiting => "waits".to_owned(),
-        TaskState::Running { progress: at, .. } => format!("runs{}", progress(at)),
-        TaskState::Ended { outcome, .. } => match outcome {
-            Outcome::Done(Output::Nothing) => "done".to_owned(),
-            Outcome::Done(Output::Osd(osd)) => format!("done: {osd}"),
-            Outcome::Done(Output::Note(note)) => format!("done: {note}"),
-            Outcome::Failed(why) => format!("failed: {why}"),
-            Outcome::Stopped => "stopped".to_owned(),
-            Outcome::Expired => "expired: the machine did not begin it in time".to_owned(),
-        },
+        Progress::Waiting => "waits".to_owned(),
+        Progress::Running { percent, step, .. } => {
+            format!("runs{}", progress(&cairn_mon_api::Progress { percent: *percent, step: step.clone() }))
+        }
+        Progress::Done { osd: Some(osd), .. } => format!("done: {osd}"),
+        Progress::Done { note: Some(note), .. } => format!("done: {note}"),
+        Progress::Done { .. } => "done".to_owned(),
+        Progress::Failed { why, .. } => format!("failed: {why}"),
+        Progress::Stopped { .. } => "stopped".to_owned(),
+        Progress::Expired { .. } => "expired: the machine did not begin it in time".to_owned(),
     }
 }

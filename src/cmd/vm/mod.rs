@@ -11,7 +11,6 @@ use super::Context;
 use crate::cmd::act;
 use cairn_admin::Call;
 use cairn_admin::vm::actions::{bulk, container, create, guest, import, lifecycle, settings};
-use cairn_mon_api::history::Subject;
 
 /// Subcommands of `cairn vm`.
 #[derive(clap::Subcommand)]
@@ -64,7 +63,9 @@ pub enum KernelCommand {
 pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Create(call) => act(context, &call),
-        Command::History { name } => super::history::run(context, Subject::Vm(name)),
+        Command::History { name } => {
+            super::ask(context, &cairn_admin::queries::vms::ShowHistory { name }, super::history::text)
+        }
         Command::Import(call) => act(context, &call),
         Command::Top => top::run(context),
         Command::Ls(filter) => show::ls(context, &filter),

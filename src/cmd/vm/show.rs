@@ -1,13 +1,15 @@
 //! `cairn vm ls`, `show` and `why`.
 
+use crate::cmd::answer_to;
 use crate::cmd::output::columns;
 use crate::cmd::pool_client::client;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
+use cairn_admin::queries::vms::{ListVms, ShowVm};
+use cairn_admin::query::Query;
 use cairn_admin::sentence;
 use cairn_admin::vm::actions::lifecycle::IMAGE_TIMEOUT;
-use cairn_api::document::guests;
-use cairn_api::document::vm_detail::{self, ListedVm, VmDetail, VmDisk};
+use cairn_api::document::vm_detail::{ListedVm, VmDisk};
 use cairn_ha::{Phase, Reason, VmName};
 use cairn_mon_api::WholeVm;
 use cairn_mon_api::hardware::Link;
@@ -33,7 +35,7 @@ pub struct Filter {
 }
 
 pub fn ls(context: &Context, Filter { tag, node }: &Filter) -> anyhow::Result<()> {
-    let mut all = block_on(async { Ok(vm_detail::list(&context.session().await?.mon).await?) })?;
+    let mut all = answer_to(context, &ListVms {})?;
     all.retain(|it| tag.iter().all(|tag| it.tags.contains(tag)) && (node.is_none() || *node == it.vm.node));
     if context.format == Format::Json {
         return print_json(&all);
@@ -61,14 +63,8 @@ fn switch(is_on: bool) -> String {
 
 pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     let (whole, detail) = block_on(async {
-        let session = context.session().await?;
-        let whole = session.mon.vm(name).await?;
-        let mut detail = VmDetail::new(name, &whole, &session.mon.osd_map().await?);
-        detail.listed.add_addresses(&guests::all(&session.mon.node_reports().await?));
-        if let Ok(client) = client(context).await {
-            detail.add_sizes(&client).await;
-        }
-        Ok((whole, detail))
+        let reader = context.reader().await?;
+        Ok((reader.mon.vm(name).await?, ShowVm { name: name.clone() }.read(&reader).await?))
     })?;
     let (hardware, now, listed) = (whole.current(), &detail.current, &detail.listed);
     if context.format == Format::Json {

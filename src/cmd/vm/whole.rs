@@ -1,14 +1,13 @@
 //! The subcommands of `cairn vm` for snapshots, clones, schedules and mirrors.
 
+use crate::cmd::ask;
 use crate::cmd::output::columns;
-use crate::cmd::pool_client::client;
-use crate::cmd::session::{block_on, now_ms};
-use crate::cmd::{Context, Format, act, print, print_json, text};
-use cairn_admin::document::vm_snapshots;
+use crate::cmd::session::now_ms;
+use crate::cmd::{Context, act, text};
+use cairn_admin::Call;
+use cairn_admin::queries::vms::{ListMirrors, ListSchedules, ListSnapshots};
 use cairn_admin::vm::actions::{clone, mirror, schedule, snapshot};
-use cairn_admin::{Call, dependants};
 use cairn_ha::VmName;
-use cairn_mon_api::Query;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -83,51 +82,48 @@ fn yes_or_no(is_so: bool) -> String {
 }
 
 fn snapshots(context: &Context, name: &VmName) -> anyhow::Result<()> {
-    let all = block_on(async {
-        let client = client(context).await?;
-        vm_snapshots::snapshots(&client, &client.mon().vm(name).await?.hardware).await
-    })?;
-    if context.format == Format::Json {
-        return print_json(&all);
-    }
-    let rows = all.into_iter().map(|it| {
-        let note = match it.lost.first() {
-            Some(image) => format!("UNUSABLE: its part of {image} is gone"),
-            None if it.complete => it.note,
-            None => "incomplete".to_owned(),
-        };
-        [it.name, age(it.created_ms), yes_or_no(it.frozen), note]
-    });
-    print(&columns(["NAME", ">AGE", "FROZEN", "NOTE"], rows))
+    ask(context, &ListSnapshots { name: name.clone() }, |all| {
+        let rows = all.into_iter().map(|it| {
+            let note = match it.lost.first() {
+                Some(image) => format!("UNUSABLE: its part of {image} is gone"),
+                None if it.complete => it.note,
+                None => "incomplete".to_owned(),
+            };
+            [it.name, age(it.created_ms), yes_or_no(it.frozen), note]
+        });
+        columns(["NAME", ">AGE", "FROZEN", "NOTE"], rows)
+    })
 }
 
 fn schedules(context: &Context) -> anyhow::Result<()> {
-    let map =
-        block_on(async { dependants::schedules(&context.session().await?.mon, Query::Schedules).await })?;
-    let all = vm_snapshots::schedules(&map, None);
-    if context.format == Format::Json {
-        return print_json(&all);
-    }
-    let rows = all.into_iter().map(|it| {
-        let by = it.job_id.map(|id| format!(" by job {id}")).unwrap_or_default();
-        let what = match (it.backup, it.to) {
-            (Some(target), _) => format!("backup to {target}{by}"),
-            (None, Some(to)) => format!("mirror in {to}"),
-            (None, None) => "snapshot".to_owned(),
-        };
-        let newest = it.newest_ms.map_or("-".to_owned(), |at| format!("{} ago", age(at)));
-        [it.vm, what, text::age(it.every_ms), it.at, it.keep, newest, it.failure.unwrap_or("-".to_owned())]
-    });
-    print(&columns(["VM", "WHAT", ">EVERY", "AT (UTC)", "KEEP", ">LAST RUN", "PROBLEM"], rows))
+    ask(context, &ListSchedules {}, |all| {
+        let rows = all.into_iter().map(|it| {
+            let by = it.job_id.map(|id| format!(" by job {id}")).unwrap_or_default();
+            let what = match (it.backup, it.to) {
+                (Some(target), _) => format!("backup to {target}{by}"),
+                (None, Some(to)) => format!("mirror in {to}"),
+                (None, None) => "snapshot".to_owned(),
+            };
+            let newest = it.newest_ms.map_or("-".to_owned(), |at| format!("{} ago", age(at)));
+            [
+                it.vm,
+                what,
+                text::age(it.every_ms),
+                it.at,
+                it.keep,
+                newest,
+                it.failure.unwrap_or("-".to_owned()),
+            ]
+        });
+        columns(["VM", "WHAT", ">EVERY", "AT (UTC)", "KEEP", ">LAST RUN", "PROBLEM"], rows)
+    })
 }
 
 fn mirrors(context: &Context) -> anyhow::Result<()> {
-    let all = block_on(async { vm_snapshots::mirrors(&client(context).await?).await })?;
-    if context.format == Format::Json {
-        return print_json(&all);
-    }
-    let rows = all
-        .into_iter()
-        .map(|it| [it.vm, it.pool, it.snapshot, age(it.created_ms), yes_or_no(it.demoted), it.uuid]);
-    print(&columns(["VM", "POOL", "SNAPSHOT", ">AGE", "DEMOTED THERE", "UUID"], rows))
+    ask(context, &ListMirrors {}, |all| {
+        let rows = all
+            .into_iter()
+            .map(|it| [it.vm, it.pool, it.snapshot, age(it.created_ms), yes_or_no(it.demoted), it.uuid]);
+        columns(["VM", "POOL", "SNAPSHOT", ">AGE", "DEMOTED THERE", "UUID"], rows)
+    })
 }

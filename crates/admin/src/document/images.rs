@@ -162,30 +162,8 @@ pub async fn of_pool(pool: &Pool, name: &str) -> Result<Vec<Listed>, ImageError>
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Why images cannot be listed.
-#[derive(Debug, thiserror::Error)]
-pub enum ListError {
-    /// The cluster did not answer.
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// A pool or an image could not be read.
-    #[error(transparent)]
-    Image(#[from] ImageError),
-}
-
-/// The images of all pools that the client may use.
-pub async fn of_all(client: &Client, timeout: Duration) -> Result<Vec<Listed>, ListError> {
-    let map = client.refresh().await?;
-    let names: Vec<String> = map.pools.values().map(|pool| pool.name.clone()).collect();
-    of_pools(client, &names, timeout).await
-}
-
 /// The images of some pools, except those that the client may not use. A pool that does not answer hides no others.
-pub async fn of_pools(
-    client: &Client,
-    names: &[String],
-    timeout: Duration,
-) -> Result<Vec<Listed>, ListError> {
+pub async fn of_pools(client: &Client, names: &[String], timeout: Duration) -> anyhow::Result<Vec<Listed>> {
     let mut all = Vec::new();
     for name in names {
         let pool = match client.pool(name).await {

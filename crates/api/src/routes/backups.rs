@@ -1,17 +1,14 @@
-//! Snapshots, schedules, mirrors and backups of VMs.
+//! Backups of VMs. Unlike a command, the server must bound the threads that wait for a target.
 
 use super::Routes;
 use crate::Problem;
 use crate::cluster::Cluster;
-use crate::document::backups::{self, BackupJob, Backups};
-use crate::document::vm_snapshots::{self, VmMirror, VmSchedule, VmSnapshot};
+use crate::document::backups::Backups;
 use crate::rights::Need;
 use axum::Json;
 use axum::extract::{Path, State};
-use cairn_admin::dependants::schedules;
 use cairn_admin::vm::targets::{self, Selection};
 use cairn_ha::VmName;
-use cairn_mon_api::Query;
 use cairn_mon_api::vm_schedules::{BackupTarget, TARGETS_MAX};
 use futures_util::future::join_all;
 use serde::Deserialize;
@@ -26,13 +23,8 @@ static READERS: [Semaphore; TARGETS_MAX] = [const { Semaphore::const_new(2) }; T
 
 pub fn add(routes: Routes) -> Routes {
     routes
-        .add(Need::view("/vms/{name}"), routes!(snapshots_of_vm))
-        .add(Need::view("/vms/{name}"), routes!(schedules_of_vm))
         .add(Need::view("/vms/{name}"), routes!(backups_of_vm))
         .add(Need::view("/vms"), routes!(all_backups))
-        .add(Need::view("/vms"), routes!(all_backup_jobs))
-        .add(Need::view("/vms"), routes!(all_vm_schedules))
-        .add(Need::view("/vms"), routes!(all_mirrors))
 }
 
 /// Selects a VM.
@@ -46,38 +38,6 @@ struct One {
 
 type Answer<T> = Result<Json<T>, Problem>;
 
-/// List the snapshots of a VM, oldest first
-#[utoipa::path(get, path = "/vms/{name}/snapshots", params(One), responses((status = 200, body = Vec<VmSnapshot>)))]
-async fn snapshots_of_vm(
-    State(cluster): State<Cluster>,
-    Path(One { name }): Path<One>,
-) -> Answer<Vec<VmSnapshot>> {
-    let hardware = cluster.mon.vm(&name).await?.hardware;
-    Ok(Json(vm_snapshots::snapshots(cluster.client().await?, &hardware).await?))
-}
-
-/// List the schedules of a VM
-#[utoipa::path(get, path = "/vms/{name}/schedules", params(One), responses((status = 200, body = Vec<VmSchedule>)))]
-async fn schedules_of_vm(
-    State(cluster): State<Cluster>,
-    Path(One { name }): Path<One>,
-) -> Answer<Vec<VmSchedule>> {
-    cluster.mon.vm(&name).await?;
-    Ok(Json(vm_snapshots::schedules(&schedules(&cluster.mon, Query::Schedules).await?, Some(&name))))
-}
-
-/// List the schedules of all VMs
-#[utoipa::path(get, path = "/vm-schedules", responses((status = 200, body = Vec<VmSchedule>)))]
-async fn all_vm_schedules(State(cluster): State<Cluster>) -> Answer<Vec<VmSchedule>> {
-    Ok(Json(vm_snapshots::schedules(&schedules(&cluster.mon, Query::Schedules).await?, None)))
-}
-
-/// List the mirrors of VMs that this cluster could promote
-#[utoipa::path(get, path = "/mirrors", responses((status = 200, body = Vec<VmMirror>)))]
-async fn all_mirrors(State(cluster): State<Cluster>) -> Answer<Vec<VmMirror>> {
-    Ok(Json(vm_snapshots::mirrors(cluster.client().await?).await?))
-}
-
 /// List the backups of a VM, and the targets
 #[utoipa::path(get, path = "/vms/{name}/backups", params(One), responses((status = 200, body = Backups)))]
 async fn backups_of_vm(State(cluster): State<Cluster>, Path(One { name }): Path<One>) -> Answer<Backups> {
@@ -89,12 +49,6 @@ async fn backups_of_vm(State(cluster): State<Cluster>, Path(One { name }): Path<
 #[utoipa::path(get, path = "/backups", responses((status = 200, body = Backups)))]
 async fn all_backups(State(cluster): State<Cluster>) -> Answer<Backups> {
     list(&cluster, Selection::default()).await
-}
-
-/// List the backup jobs
-#[utoipa::path(get, path = "/backup-jobs", responses((status = 200, body = Vec<BackupJob>)))]
-async fn all_backup_jobs(State(cluster): State<Cluster>) -> Answer<Vec<BackupJob>> {
-    Ok(Json(backups::jobs(&schedules(&cluster.mon, Query::Schedules).await?)))
 }
 
 async fn list(cluster: &Cluster, selection: Selection) -> Answer<Backups> {

@@ -2,17 +2,14 @@
 
 use super::Routes;
 use crate::cluster::Cluster;
-use crate::document::images::{self, Listed, Snapshot};
-use crate::rights::{Need, visible};
+use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use cairn_admin::actions::{self, snap};
-use cairn_client::image::{self};
 use serde::Deserialize;
 use serde_json::json;
-use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -21,17 +18,12 @@ pub const POOL: &str = "/pools/{pool}";
 
 pub fn add(routes: Routes) -> Routes {
     routes
-        .add(Need::list("/pools"), routes!(list))
         .add(Need::change(POOL), routes!(create))
         .add(Need::change(POOL), routes!(resize, remove))
-        .add(Need::view(POOL), routes!(snapshots))
         .add(Need::change(POOL), routes!(create_snapshot))
         .add(Need::change(POOL), routes!(remove_snapshot))
         .add(Need::change(POOL), routes!(roll_back))
 }
-
-/// Longest wait for one operation while images are listed.
-const LIST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Selects an image.
 #[derive(Clone, Deserialize, utoipa::IntoParams)]
@@ -70,29 +62,6 @@ impl OneSnapshot {
     pub fn split(self) -> (One, String) {
         (One { pool: self.pool, name: self.name }, self.snapshot)
     }
-}
-
-/// Selects images.
-#[derive(Deserialize, utoipa::IntoParams)]
-#[into_params(parameter_in = Query)]
-struct Selection {
-    /// Only those of this pool.
-    pool: Option<String>,
-}
-
-/// List the images of all pools that you may see
-#[utoipa::path(get, path = "/images", params(Selection), responses((status = 200, body = Vec<Listed>)))]
-async fn list(
-    State(cluster): State<Cluster>,
-    caller: Identity,
-    Query(only): Query<Selection>,
-) -> Result<Json<Vec<Listed>>, Problem> {
-    let client = cluster.client().await?;
-    let map = client.refresh().await?;
-    let names = map.pools.values().map(|pool| pool.name.clone());
-    let pools = names.filter(|name| only.pool.as_ref().is_none_or(|only| only == name)).collect();
-    let pools = visible(&caller, "/pools", pools, String::clone);
-    Ok(Json(images::of_pools(client, &pools, LIST_TIMEOUT).await?))
 }
 
 /// A new image.
@@ -152,16 +121,6 @@ async fn remove(
     let fields = json!({"name": one.full_name()});
     cluster.act::<actions::image::Remove>(&caller, fields).await?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// List the snapshots of an image
-#[utoipa::path(get, path = "/images/{pool}/{name}/snapshots", params(One), responses((status = 200, body = Vec<Snapshot>)))]
-async fn snapshots(
-    State(cluster): State<Cluster>,
-    Path(One { pool, name }): Path<One>,
-) -> Result<Json<Vec<Snapshot>>, Problem> {
-    let found = image::snapshots(&cluster.pool(&pool).await?, &name).await?;
-    Ok(Json(found.into_iter().map(Snapshot::from).collect()))
 }
 
 /// A new snapshot.

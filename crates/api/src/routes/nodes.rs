@@ -1,13 +1,9 @@
-//! Machines with their disks and network interfaces.
+//! Maintenance, restarts and logs of machines.
 
 use super::Routes;
 use super::osds::{Begun, begun};
 use crate::cluster::Cluster;
-use crate::document::disks::Disk;
-use crate::document::interfaces::{self, Interface};
-use crate::document::machines::{Machine, machines};
-use crate::document::stop::StopAnswer;
-use crate::rights::{Need, visible};
+use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, Query, State};
@@ -23,53 +19,10 @@ use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
     routes
-        .add(Need::list("/nodes"), routes!(nodes))
-        .add(Need::list("/nodes"), routes!(disks))
-        .add(Need::list("/nodes"), routes!(network_interfaces))
-        .add(Need::list("/nodes"), routes!(safe_to_stop))
         .add(Need::change("/nodes/{name}"), routes!(maintenance))
         .add(Need::change("/nodes/{name}"), routes!(restart))
         // A journal tells more than a viewer may know.
         .add(Need::change("/nodes/{name}"), routes!(node_log))
-}
-
-/// List the machines that you may see
-#[utoipa::path(get, path = "/nodes", responses((status = 200, body = Vec<Machine>)))]
-async fn nodes(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Machine>>, Problem> {
-    let all = machines(&cluster.mon).await?.into_iter().map(|(machine, _)| machine);
-    Ok(Json(visible(&caller, "/nodes", all.collect(), |machine| machine.name.clone())))
-}
-
-/// List the disks of all machines that you may see
-#[utoipa::path(get, path = "/disks", responses((status = 200, body = Vec<Disk>)))]
-async fn disks(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Disk>>, Problem> {
-    let mut disks = Vec::new();
-    for node in visible(&caller, "/nodes", cluster.mon.node_reports().await?, |node| node.name.to_string()) {
-        let found = node.report.iter().flat_map(|report| &report.disks);
-        disks.extend(found.map(|disk| Disk::new(node.name.as_str(), disk)));
-    }
-    Ok(Json(disks))
-}
-
-/// List the network cards and bridges of all machines that you may see
-#[utoipa::path(get, path = "/interfaces", responses((status = 200, body = Vec<Interface>)))]
-async fn network_interfaces(
-    State(cluster): State<Cluster>,
-    caller: Identity,
-) -> Result<Json<Vec<Interface>>, Problem> {
-    let nodes = visible(&caller, "/nodes", cluster.mon.node_reports().await?, |node| node.name.to_string());
-    Ok(Json(nodes.iter().flat_map(interfaces::of).collect()))
-}
-
-/// Tell which machines may be switched off now, of those that you may see
-#[utoipa::path(get, path = "/safe-to-stop", responses((status = 200, body = Vec<StopAnswer>)))]
-async fn safe_to_stop(
-    State(cluster): State<Cluster>,
-    caller: Identity,
-) -> Result<Json<Vec<StopAnswer>>, Problem> {
-    let checks = cluster.mon.node_stop_checks().await?.into_iter().collect();
-    let checks = visible(&caller, "/nodes", checks, |(name, _)| name.clone());
-    Ok(Json(checks.iter().map(|(name, check)| StopAnswer::new(name, check)).collect()))
 }
 
 /// Whether a machine is in maintenance.

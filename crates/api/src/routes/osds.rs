@@ -2,7 +2,6 @@
 
 use super::Routes;
 use crate::cluster::Cluster;
-use crate::document::osds::{NO_STATISTICS, Osds};
 use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
@@ -16,21 +15,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
-    routes
-        .add(Need::view("/osds"), routes!(osds))
-        .add(Need::change("/osds"), routes!(create))
-        .add(Need::change("/osds"), routes!(replace))
-}
-
-/// Show how full each OSD is
-#[utoipa::path(get, path = "/osds", responses((status = 200, body = Osds)))]
-async fn osds(State(cluster): State<Cluster>) -> Result<Json<Osds>, Problem> {
-    let digest = cluster.mon.digest().await?;
-    let digest =
-        digest.ok_or_else(|| Problem::new(StatusCode::SERVICE_UNAVAILABLE, NO_STATISTICS.to_owned()))?;
-    Ok(Json(
-        Osds::new(&cluster.mon.osd_map().await?, &digest).with_devices(&cluster.mon.node_reports().await?),
-    ))
+    routes.add(Need::change("/osds"), routes!(create)).add(Need::change("/osds"), routes!(replace))
 }
 
 /// A disk for a new OSD.

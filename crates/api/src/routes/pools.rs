@@ -2,8 +2,8 @@
 
 use super::Routes;
 use crate::cluster::Cluster;
-use crate::document::pools::{self, NewPool, Pool};
-use crate::rights::{Need, visible};
+use crate::document::pools::NewPool;
+use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, Query, State};
@@ -15,18 +15,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
-    routes
-        .add(Need::list("/pools"), routes!(list))
-        .add(Need::change("/pools"), routes!(create))
-        .add(Need::change("/pools/{name}"), routes!(remove))
-}
-
-/// List the pools that you may see
-#[utoipa::path(get, path = "/pools", responses((status = 200, body = Vec<Pool>)))]
-async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Pool>>, Problem> {
-    let map = cluster.mon.osd_map().await?;
-    let digest = cluster.mon.digest().await?.unwrap_or_default();
-    Ok(Json(visible(&caller, "/pools", pools::all(&map, &digest), |pool| pool.name.clone())))
+    routes.add(Need::change("/pools"), routes!(create)).add(Need::change("/pools/{name}"), routes!(remove))
 }
 
 /// Settings of a new pool. Those that are missing have the defaults of `cairn pool create`.

@@ -3,7 +3,7 @@
 use super::Routes;
 use crate::accounts::hash_password;
 use crate::cluster::Cluster;
-use crate::document::users::{self, Group, Role, Token, User};
+use crate::document::users::Role;
 use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
@@ -23,13 +23,10 @@ const USERS: &str = "/users";
 
 pub fn add(routes: Routes) -> Routes {
     routes
-        .add(Need::view(USERS), routes!(list))
         .add(Need::change(USERS), routes!(create))
         .add(Need::change(USERS), routes!(set, remove))
         .add(Need::change(USERS), routes!(set_password))
-        .add(Need::view(USERS), routes!(groups))
         .add(Need::change(USERS), routes!(set_group, remove_group))
-        .add(Need::view(USERS), routes!(tokens))
         .add(Need::change(USERS), routes!(create_token))
         .add(Need::change(USERS), routes!(remove_token))
 }
@@ -43,12 +40,6 @@ pub async fn hash(password: Secret) -> Result<Secret, Problem> {
     let hashed = spawn_blocking(move || hash_password(&password.0)).await;
     let hashed = hashed.unwrap_or_else(|error| Err(error.to_string()));
     hashed.map_err(|why| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why))
-}
-
-/// List the users
-#[utoipa::path(get, path = "/users", responses((status = 200, body = Vec<User>)))]
-async fn list(State(cluster): State<Cluster>) -> Result<Json<Vec<User>>, Problem> {
-    Ok(Json(users::users(&cluster.mon.users().await?)))
 }
 
 /// A new user, with at least one role or group.
@@ -137,12 +128,6 @@ async fn set_password(
     Ok(Json(NewPassword { name, password: done.password.unwrap_or_default() }))
 }
 
-/// List the groups
-#[utoipa::path(get, path = "/groups", responses((status = 200, body = Vec<Group>)))]
-async fn groups(State(cluster): State<Cluster>) -> Result<Json<Vec<Group>>, Problem> {
-    Ok(Json(users::groups(&cluster.mon.users().await?)))
-}
-
 /// The roles of a group.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -174,12 +159,6 @@ async fn remove_group(
     let fields = json!({"name": name});
     cluster.act::<user::RemoveGroup>(&caller, fields).await?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// List the tokens, without their secrets
-#[utoipa::path(get, path = "/tokens", responses((status = 200, body = Vec<Token>)))]
-async fn tokens(State(cluster): State<Cluster>) -> Result<Json<Vec<Token>>, Problem> {
-    Ok(Json(users::tokens(&cluster.mon.users().await?)))
 }
 
 /// A new token, with at least one role.

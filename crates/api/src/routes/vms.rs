@@ -2,9 +2,8 @@
 
 use super::Routes;
 use crate::cluster::Cluster;
-use crate::document::vm_detail::{self, ListedVm, VmDetail};
 use crate::document::vms::{LeaveHow, RestartWhen, Vm};
-use crate::rights::{Need, visible};
+use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -19,8 +18,6 @@ use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
     routes
-        .add(Need::list("/vms"), routes!(list))
-        .add(Need::view("/vms/{name}"), routes!(show))
         .add(Need::change("/vms/{name}"), routes!(start))
         .add(Need::change("/vms/{name}"), routes!(shutdown))
         .add(Need::change("/vms/{name}"), routes!(stop))
@@ -39,25 +36,6 @@ struct One {
 
 /// What is known of a VM after a change. It is not finished yet.
 type Accepted = Result<(StatusCode, Json<Vm>), Problem>;
-
-/// List the VMs that you may see
-#[utoipa::path(get, path = "/vms", responses((status = 200, body = Vec<ListedVm>)))]
-async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<ListedVm>>, Problem> {
-    let all = vm_detail::list(&cluster.mon).await?;
-    Ok(Json(visible(&caller, "/vms", all, |listed| listed.vm.name.to_string())))
-}
-
-/// Show a VM with its hardware and its pending changes
-#[utoipa::path(get, path = "/vms/{name}", params(One), responses((status = 200, body = VmDetail)))]
-async fn show(
-    State(cluster): State<Cluster>,
-    Path(One { name }): Path<One>,
-) -> Result<Json<VmDetail>, Problem> {
-    let mut detail = VmDetail::new(&name, &cluster.mon.vm(&name).await?, &cluster.mon.osd_map().await?);
-    detail.listed.add_addresses(&crate::document::guests::all(&cluster.mon.node_reports().await?));
-    detail.add_sizes(cluster.client().await?).await;
-    Ok(Json(detail))
-}
 
 /// Start a VM, and keep it running
 #[utoipa::path(post, path = "/vms/{name}/start", params(One), responses((status = 202, body = Vm)))]

@@ -1,0 +1,7 @@
+//! The queries, by subject.
+
+pub mod cluster;
+pub mod images;
+pub mod nodes;
+pub mod users;
+pub mod vms;
