@@ -521,9 +521,9 @@ fn diff(FileChange { path, before, after }: &FileChange) -> String {
     let name = |text: &Option<String>| {
         if text.is_some() { path.display().to_string() } else { "/dev/null".to_owned() }
     };
-    let diff = similar::TextDiff::from_lines(
-        before.as_deref().unwrap_or_default(),
-        after.as_deref().unwrap_or_default(),
-    );
-    diff.unified_diff().context_radius(2).header(&name(before), &name(after)).to_string()
+    let mut options = diffy::DiffOptions::new();
+    options.set_context_len(2).set_original_filename(name(before)).set_modified_filename(name(after));
+    let patch =
+        options.create_patch(before.as_deref().unwrap_or_default(), after.as_deref().unwrap_or_default());
+    diffy::PatchFormatter::new().suppress_blank_empty(false).fmt_patch(&patch).to_string()
 }
