@@ -105,6 +105,24 @@ fn people_sign_in_at_any_mgr_and_may_do_what_their_role_says() {
         let names: Vec<&Value> = shown.as_array().into_iter().flatten().map(|item| &item[key]).collect();
         assert_eq!((status, names), (200, vec![&json!("fast")]), "{list}: {shown}");
     }
+    cluster.ok(&["image", "snap", "create", "other/disk@hush"]);
+    cluster.ok(&["image", "clone", "other/disk@hush", "fast/copy"]);
+    cluster.ok(&[
+        "vm",
+        "create",
+        "payroll",
+        "--pool",
+        "other",
+        "--disk",
+        "1MiB",
+        "--net",
+        "none",
+        "--no-start",
+    ]);
+    cluster.ok(&["vm", "disk", "add", "payroll", "--image", "fast/disk"]);
+    let shown = ask(other, "/api/v1/images", &program, None).1.to_string();
+    assert!(shown.contains("(hidden)") && shown.contains("VM with a hidden name"), "{shown}");
+    assert!(["other", "hush", "payroll"].iter().all(|name| !shown.contains(name)), "{shown}");
     // There is one OSD for three copies. Images of other pools are listed all the same.
     cluster.ok(&["pool", "create", "silent"]);
     let (status, shown) = ask(other, "/api/v1/images", &signed_in, None);

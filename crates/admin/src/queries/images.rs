@@ -1,6 +1,6 @@
 //! Images and their snapshots.
 
-use crate::document::images::{self, Listed, Snapshot};
+use crate::document::images::{self, Image, Listed, Parent, Snapshot};
 use crate::query::{Query, Reader};
 use crate::session::OPERATION_TIMEOUT;
 use cairn_client::image;
@@ -31,7 +31,28 @@ impl Query for ListImages {
         let pools = names.filter(|name| self.pool.as_ref().is_none_or(|only| only == name)).collect();
         let pools = reader.visible(Self::RIGHT, pools, String::clone);
         let timeout = if reader.is_local() { OPERATION_TIMEOUT } else { LIST_TIMEOUT };
-        images::of_pools(client, &pools, timeout).await
+        let mut all = images::of_pools(client, &pools, timeout).await?;
+        for listed in &mut all {
+            if let Listed::Whole(image) = listed {
+                hide_others(reader, image);
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Leaves that an image has a parent or a VM, but not the names that the caller may not see.
+fn hide_others(reader: &Reader, image: &mut Image) {
+    if let Some(Parent { pool, name, snapshot, .. }) = &mut image.parent {
+        let without_namespace = pool.split('/').next().unwrap_or_default();
+        if !reader.sees(&format!("/pools/{without_namespace}")) {
+            [*pool, *name, *snapshot] = ["(hidden)"; 3].map(str::to_owned);
+        }
+    }
+    for user in &mut image.used_by {
+        if user.strip_prefix("VM ").is_some_and(|vm| !reader.sees(&format!("/vms/{vm}"))) {
+            *user = "VM with a hidden name".to_owned();
+        }
     }
 }
 
