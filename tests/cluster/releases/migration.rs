@@ -56,6 +56,7 @@ pub fn kill_at_each_step(clusters: &mut Released) {
     }
 }
 
+// Needs: namespace
 #[test]
 fn a_disk_of_80fdb4b4_returns_after_the_upgrade_is_finished() {
     let test = "releases::migration::a_disk_of_80fdb4b4_returns_after_the_upgrade_is_finished";
@@ -73,6 +74,7 @@ fn a_disk_of_80fdb4b4_returns_after_the_upgrade_is_finished() {
 }
 
 /// The index of that release could not grow, and it could leave one beyond its limit.
+// Needs: namespace
 #[test]
 fn stores_of_80fdb4b4_with_a_full_index_take_writes_again() {
     let test = "releases::migration::stores_of_80fdb4b4_with_a_full_index_take_writes_again";
