@@ -253,6 +253,7 @@ fn refusals_change_nothing() {
     assert!(String::from_utf8_lossy(&daemon.stderr).contains("cairn upgrade --from-dir"));
     cluster.refused(&["store", "info", ".cairn/osd.0/store"], "cairn upgrade --from-dir");
     cluster.refused(&CONVERT[..3], "would copy 3 pools, 3 images and 389 other objects");
+    cluster.refused(&CONVERT[..3], "Warning: image disks/half is left out");
     cluster.refused(&["upgrade", "--from-dir", "elsewhere", "--yes"], "elsewhere has no cluster");
 
     let store = File::open(cluster.path(".cairn/osd.1/store")).unwrap();

@@ -88,7 +88,9 @@ impl Listing {
         if other().any(Process::is_daemon_or_agent) {
             Some(self.how_to_restart())
         } else if self.versions.levels.cluster < Level::NEWEST {
-            Some("run `cairn upgrade finish`. It raises the level; after that there is no way back")
+            Some(
+                "run `cairn upgrade finish`. It raises the level; after that, no older release can run the cluster",
+            )
         } else {
             other()
                 .any(Process::is_member)
@@ -134,7 +136,8 @@ impl Listing {
         let _ = writeln!(
             text,
             "\nThe cluster has level {}. Clients need level {}.",
-            levels.cluster, levels.clients
+            levels.cluster,
+            levels.clients.max(Level::OLDEST_RUNNING)
         );
         let _ = writeln!(text, "This program is {own}, with level {}.", Level::NEWEST);
         for node in &versions.replaced {

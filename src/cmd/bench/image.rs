@@ -116,7 +116,7 @@ async fn measure(args: &Args, image: &Image<Pool>) -> anyhow::Result<Measured> {
     let block_len = options.block_size;
     if block_len == 0 || block_len > image.size() {
         bail!(
-            "the block size of {block_len} bytes is larger than image {} ({} bytes)",
+            "invalid block size {block_len}: must be 1 to the size of image {}, which is {} bytes",
             args.name,
             image.size()
         );

@@ -48,7 +48,7 @@ fn outcome(versions: &Versions) -> String {
     if versions.levels.cluster < Level::NEWEST {
         let _ = write!(
             text,
-            "\nIt still has level {}, so you can go back. `cairn upgrade finish` raises it to {}.",
+            "\nIt still has level {}, so you can go back to a release of that level. `cairn upgrade finish` raises it to {}.",
             versions.levels.cluster,
             Level::NEWEST
         );

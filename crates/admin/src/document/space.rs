@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 /// The space of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Space {
-    /// Size of all OSDs that are in.
+    /// Size of all OSDs that are in. This and the next two are 0 without a mgr, or without a role on everything.
     pub total_bytes: u64,
     /// Bytes in use on them, with all replicas.
     pub used_bytes: u64,

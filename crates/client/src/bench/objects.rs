@@ -44,7 +44,7 @@ fn as_ms<S: serde::Serializer>(duration: &Duration, serializer: S) -> Result<S::
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BenchError {
     /// The block size does not fit the object size.
-    #[error("invalid block size {block_len}: must be 1 to {object_len} bytes")]
+    #[error("invalid block size {block_len}: must be 1 to the object size, which is {object_len} bytes")]
     BlockLen {
         /// Requested block size in bytes.
         block_len: u64,

@@ -77,9 +77,10 @@ pub fn run(dir: &Path, yes: bool) -> anyhow::Result<(String, serde_json::Value)>
         text::size(survey.bytes())
     );
     let Some(work) = work else {
+        let notes: String = survey.notes.iter().map(|note| format!(". Warning: {note}")).collect();
         bail!(
             "nothing was changed; `{}` would copy {contents} into a new cluster, which needs {} of free space, and keep \
-             the old one in {kept}",
+             the old one in {kept}{notes}",
             detect::command(dir),
             text::size(survey.needed_bytes)
         );
