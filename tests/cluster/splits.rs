@@ -31,6 +31,9 @@ pub fn fill(cluster: &Cluster, program: &Path) {
         "image export p/base base",
         "image export p/clone clone",
     ] {
+        // The previous release overwrites an image without this option, and does not know it.
+        let line =
+            if program == crate::harness::program() { line } else { line.trim_end_matches(" --force") };
         let mut command = Command::new(program);
         command.args(words(line)).current_dir(cluster.path("")).env_remove("CAIRN_CONF");
         let output = tools::output(&mut command).unwrap();
