@@ -77,8 +77,7 @@ async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyh
                 }
                 let carries_out = *is_active.borrow();
                 let (images, vms) = if carries_out { driver.read().await? } else { Default::default() };
-                driver.handle(Event::VmSchedules(vms)).await;
-                Event::Schedules(images)
+                Event::Schedules(images, vms)
             }
             () = cairn_net::clock::sleep_until(driver.core.next_wakeup()) => Scheduler::tick(),
         };

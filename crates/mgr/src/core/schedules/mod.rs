@@ -32,10 +32,9 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 pub enum Event {
     /// A wake-up.
     Tick,
-    /// The schedules of images that this mgr has to carry out: all, or none if it is a standby.
-    Schedules(SharedMap<ImagePath, Schedule>),
-    /// The same for VMs.
-    VmSchedules(SharedMap<VmJob, VmSchedule>),
+    /// The schedules that this mgr has to carry out: all, or none if it is a standby. They come together, because any
+    /// event begins what is due, and must not do so with outdated ones.
+    Schedules(SharedMap<ImagePath, Schedule>, SharedMap<VmJob, VmSchedule>),
     /// The run of a VM has ended, and whether it has made its snapshot or backup.
     VmEnded(VmJob, bool),
     /// The run of an image has ended.
@@ -248,8 +247,10 @@ impl Core for Scheduler {
     fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Tick => {}
-            Event::Schedules(schedules) => self.replace(&schedules),
-            Event::VmSchedules(schedules) => self.replace_vms(&schedules),
+            Event::Schedules(images, vms) => {
+                self.replace(&images);
+                self.replace_vms(&vms);
+            }
             Event::VmEnded(job, is_done) => _ = self.timetable.end(now, &Subject::Vm(job), is_done),
             Event::Ended { image, done } => self.end(now, &image, done),
             Event::Sent { image, sent } => self.end_sending(now, &image, sent),

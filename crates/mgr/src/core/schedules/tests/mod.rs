@@ -29,8 +29,12 @@ fn schedule(every_ms: u64, last: Option<Timestamp>) -> Schedule {
     }
 }
 
+fn of_images(schedules: SharedMap<ImagePath, Schedule>) -> Event {
+    Event::Schedules(schedules, SharedMap::new())
+}
+
 fn schedules(count: usize, every_ms: u64, last: Option<Timestamp>) -> Event {
-    Event::Schedules((0..count).map(|n| (image(n), schedule(every_ms, last))).collect())
+    of_images((0..count).map(|n| (image(n), schedule(every_ms, last))).collect())
 }
 
 /// Images and times of the runs that begin.
@@ -58,7 +62,7 @@ fn a_snapshot_is_made_at_the_beginning_of_each_interval() {
     assert_eq!(scheduler.handle(ended(0, Some(now))), []);
     let next = runs(scheduler.sleep(Duration::from_secs(900)));
     assert!(matches!(next[..], [(_, at)] if at.0 % (15 * MINUTE_MS) == 0), "{next:?}");
-    assert_eq!(scheduler.handle(Event::Schedules(SharedMap::new())), []);
+    assert_eq!(scheduler.handle(of_images(SharedMap::new())), []);
     assert!(!scheduler.core.is_idle());
     assert_eq!(scheduler.handle(ended(0, None)), []);
     assert!(scheduler.core.is_idle() && scheduler.core.next_wakeup().is_none());
@@ -83,7 +87,7 @@ fn a_run_that_began_before_does_not_count_for_one_that_is_asked_for() {
     let now = scheduler.now().wall;
     assert_eq!(scheduler.handle(schedules(1, HOUR_MS, None)).len(), 1);
     let asked = Schedule { since: now, ..schedule(HOUR_MS, None) };
-    assert_eq!(scheduler.handle(Event::Schedules([(image(0), asked)].into_iter().collect())), []);
+    assert_eq!(scheduler.handle(of_images([(image(0), asked)].into_iter().collect())), []);
     // Names of snapshots have whole seconds.
     assert_eq!(scheduler.handle(ended(0, Some(now))), []);
     let next = now.plus_ms(1_000);
@@ -148,7 +152,7 @@ fn whatever_happens_each_image_gets_its_snapshots() {
                 // What the one before has begun ends without anybody who cares.
                 (core, running) = (Scheduler::default(), BTreeMap::new());
                 let known = last.iter().map(|(image, last)| (image.clone(), schedule(every_ms, *last)));
-                event = Some(Event::Schedules(known.collect()));
+                event = Some(of_images(known.collect()));
             } else if let Some((image, at)) = running.pop_first() {
                 let made = (is_calm || rng.percent(70)).then_some(at);
                 if made.is_some() {
@@ -223,7 +227,7 @@ fn what_is_removed_is_not_missed_later() {
 fn a_copy_gets_the_newest_snapshot_when_the_one_before_has_arrived() {
     let to = Destination { peer: "away".to_owned(), pool: "copies".to_owned() };
     let copy = ImageCopy { to: to.clone(), newest: None, sending: None, failure: None, pool: None };
-    let all = Event::Schedules(
+    let all = of_images(
         [(image(0), Schedule { copy: Some(copy), ..schedule(MINUTE_MS, None) })].into_iter().collect(),
     );
     let mut scheduler = Driver::new(Scheduler::default());
@@ -304,7 +308,7 @@ fn transfers(scheduler: &mut Driver<Scheduler>, event: Event, time: Duration) ->
 #[test]
 fn busy_copies_take_turns() {
     let (mut scheduler, count) = (Driver::new(Scheduler::default()), SENDING_MAX + 1);
-    let mut event = Event::Schedules((0..count).map(|n| (image(n), mirrored(None))).collect());
+    let mut event = of_images((0..count).map(|n| (image(n), mirrored(None))).collect());
     let mut begun = Vec::new();
     for turn in 0..3 * count {
         begun.extend(transfers(&mut scheduler, event, Duration::from_secs(5)));
@@ -317,7 +321,7 @@ fn busy_copies_take_turns() {
 fn first_copies_that_take_days_leave_room_for_changes() {
     let mut scheduler = Driver::new(Scheduler::default());
     let all = (10..40).map(|n| (image(n), mirrored((n >= 30).then_some(Timestamp(1)))));
-    let mut begun = transfers(&mut scheduler, Event::Schedules(all.collect()), Duration::ZERO);
+    let mut begun = transfers(&mut scheduler, of_images(all.collect()), Duration::ZERO);
     for _ in 0..5 {
         begun.extend(transfers(&mut scheduler, Event::Tick, copying::LONG));
     }
@@ -330,7 +334,7 @@ fn a_renamed_image_is_not_sent_twice_at_once() {
     let mut scheduler = Driver::new(Scheduler::default());
     let named = |n| {
         let id = Some(ImageId { pool: PoolId(1), name: image(n).image, id: Some("a1".to_owned()) });
-        Event::Schedules([(image(n), Schedule { id, ..mirrored(None) })].into_iter().collect())
+        of_images([(image(n), Schedule { id, ..mirrored(None) })].into_iter().collect())
     };
     let events = [named(0), named(1), Event::Sent { image: image(0), sent: Sent::Arrived }];
     let begun = events.map(|event| transfers(&mut scheduler, event, Duration::ZERO));

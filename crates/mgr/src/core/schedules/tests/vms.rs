@@ -11,7 +11,7 @@ fn job(vm: &str, backup: Option<&str>) -> VmJob {
 fn nightly(jobs: &[VmJob], requests: u32) -> Event {
     let plan = Plan { every_ms: DAY_MS, at_ms: AT_MS, keep: Keep::USUAL, ..Plan::default() };
     let schedule = VmSchedule { requests, ..VmSchedule::new(plan, Timestamp(1)) };
-    Event::VmSchedules(jobs.iter().map(|job| (job.clone(), schedule.clone())).collect())
+    Event::Schedules(SharedMap::new(), jobs.iter().map(|job| (job.clone(), schedule.clone())).collect())
 }
 
 fn names(runs: Vec<Effect>) -> String {
@@ -67,4 +67,19 @@ fn attempts_share_a_snapshot_and_become_rare() {
     }
     scheduler.handle(Event::VmEnded(jobs[0].clone(), false));
     assert_eq!(names(scheduler.handle(nightly(&jobs, 1))), "a", "a request does not wait");
+}
+
+#[test]
+fn a_mgr_that_becomes_a_standby_begins_nothing_that_was_due() {
+    let Event::Schedules(_, vms) = nightly(&[job("a", None)], 0) else { unreachable!() };
+    let images = [(image(0), schedule(DAY_MS, None))].into_iter().collect();
+    let (mut core, mut effects) = (Scheduler::default(), Vec::new());
+    let now = Now { steady: Steady(1), wall: Timestamp(1 << 40) };
+    core.handle(now, Event::Schedules(images, vms), &mut effects);
+    core.handle(now, ended(0, Some(now.wall)), &mut effects);
+    core.handle(now, Event::VmEnded(job("a", None), true), &mut effects);
+    assert_eq!(effects.drain(..).count(), 2);
+    let later = Now { steady: now.steady.plus_ms(DAY_MS), wall: now.wall.plus_ms(DAY_MS) };
+    core.handle(later, of_images(SharedMap::new()), &mut effects);
+    assert_eq!(effects, []);
 }
