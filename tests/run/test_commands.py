@@ -146,7 +146,9 @@ class BuildTree(Workspace):
 
     def test_exactly_the_checkout_is_built(self):
         self.write("src/lib.rs", 'pub const VERSION: &str = "two";\n')
-        self.assertEqual(self.version(CI=""), "two")
+        # Cargo also takes an empty value for CI.
+        os.environ.pop("CI", None)
+        self.assertEqual(self.version(), "two")
         built = self.programs()
         self.commit()
         self.git("clone", ".", self.top / "clone")
