@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use cairn_store::format::codec::Reader;
+use cairn_store::format::deltas::{ChecksumDelta, EntryDelta};
 use cairn_store::format::evicted::Chunk;
 use cairn_store::format::extension::Extension;
+use cairn_store::format::extents::Extents;
 use cairn_store::format::family::{Family, Member};
 use cairn_store::format::mutation::Mutation;
 use cairn_store::format::record::{HEADER_BYTES, Header};
@@ -20,6 +22,19 @@ pub fn decode(input: &[u8]) {
     }
     if let Ok(shard) = Shard::decode(bytes.clone()) {
         assert_eq!(shard.encode(), input, "a shard");
+    }
+    if let Ok(extents) = Extents::decode(bytes.clone()) {
+        assert_eq!(Extents::of(&extents.shard()).encode(), input, "extents");
+    }
+    if let Ok(EntryDelta { key, value }) = EntryDelta::decode(&mut Reader::new(bytes.clone())) {
+        let mut again = Vec::new();
+        EntryDelta::encode(&mut again, &key, |out| out.extend(&value));
+        assert!(input.starts_with(&again), "the delta of an entry");
+    }
+    if let Ok(ChecksumDelta { page, checksums }) = ChecksumDelta::decode(&mut Reader::new(bytes.clone())) {
+        let mut again = Vec::new();
+        ChecksumDelta::encode(&mut again, page, &checksums);
+        assert!(input.starts_with(&again), "a delta of checksums");
     }
     if let Ok(family) = Family::decode(bytes.clone()) {
         assert_eq!(family.encode(), input, "a family");

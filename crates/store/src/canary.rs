@@ -33,5 +33,7 @@ cairn_types::canaries! {
         TrustLastRecord,
         /// The log reuses the space of blocks that a checkpoint has stored as evicted.
         TrimEvicted,
+        /// Deltas still count at a start although the table has newer values.
+        FoldedDeltasCount,
     }
 }

@@ -343,7 +343,7 @@ impl Dump {
                     self.state.pending.get(slot.unit).is_some()
                         || self.state.pending.evicted().position(slot.unit).is_some(),
                 );
-                let crc = format!("{:08x}", slot.crc);
+                let crc = format!("{:08x}", self.state.located(*slot)?.crc);
                 match extents.last_mut() {
                     Some(last)
                         if last.offset + last.blocks * BLOCK_BYTES == offset

@@ -3,10 +3,18 @@
 /// Unit of allocation and of checksums, in bytes.
 pub const BLOCK_BYTES: u64 = 4096;
 
-/// Number of blocks per shard, which is one entry of the index: 1 MiB. This is small enough that a random
-/// overwrite rewrites about a kilobyte of index at a checkpoint, and large enough that an object of 4 MiB has
-/// only four.
+/// Number of blocks per shard, which is one entry of the index: 1 MiB. This is small enough that a fragmented one
+/// fits a page of the index, and large enough that an object of 4 MiB has only four.
 pub const SHARD_BLOCKS: usize = 256;
+
+/// Number of units whose checksums are one entry of the index. It fills a page.
+pub const CHECKSUM_PAGE_UNITS: usize = 1000;
+
+/// Length that a list of deltas should not exceed, in bytes. A start reads it.
+pub const DELTA_BYTES_AIM: u64 = 256 << 20;
+
+/// The same as a share (1 / n) of the index region.
+pub const DELTA_SHARE: u64 = 128;
 
 /// Maximum size of an object, in bytes. The limit of RADOS is 128 MiB by default; image objects have 4 MiB.
 pub const OBJECT_BYTES_MAX: u64 = 4 << 30;
@@ -84,8 +92,8 @@ pub const REPLAY_BYTES_MAX: u64 = 256 << 20;
 /// Share of the log ring (1 / n) that, once used, starts a checkpoint.
 pub const CHECKPOINT_LOG_SHARE: u64 = 2;
 
-/// Number of index entries changed since the last checkpoint that starts the next one. A checkpoint of random
-/// small writes rewrites most of the index however few there are, so fewer checkpoints are better. But
+/// Number of index entries changed since the last checkpoint that starts the next one. Each checkpoint writes
+/// pages for every journal, however few changes there are, so fewer checkpoints are better. But
 /// transactions wait while the entries are collected and freed, for about a millisecond per 4,000.
 pub const CHECKPOINT_ENTRIES: usize = 16 << 10;
 

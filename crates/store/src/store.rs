@@ -696,7 +696,7 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
         let closed = held.fetch(shared);
         take_in(engine, held)?;
         if closed && held.is_empty() && engine.unfinished() == 0 && !is_last_checkpoint {
-            engine.request_checkpoint();
+            engine.request_last_checkpoint();
             is_last_checkpoint = true;
         }
         if is_last_checkpoint && !engine.has_checkpoint_to_finish() {

@@ -1,5 +1,6 @@
 //! Sequencing and group commit.
 
+use super::unstable::WHOLE;
 use super::{Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
@@ -244,7 +245,7 @@ impl<D: Device> Engine<D> {
         }
         let seq = self.last_seq;
         for key in &plan.keys {
-            self.unstable.insert(key.clone(), seq);
+            self.unstable.insert(key, seq, plan.written.clone().unwrap_or(WHOLE));
         }
         if Canary::EarlyReuse.is_on() {
             self.state.release_freed();
@@ -461,7 +462,7 @@ impl<D: Device> Engine<D> {
         group.last_seq = self.staged[count - 1].seq;
         let offset =
             self.log.append(record_bytes, group.last_seq).expect("room was made sure of when sequencing");
-        let (position, may_evict) = ((offset - self.superblock.log_offset) as usize, self.may_evict());
+        let (position, may_evict) = ((offset - self.superblock.log_offset) as usize, self.is_evicting());
         for staged in self.staged.drain(..count) {
             staged.body.copy_to(&mut buf[at..]);
             if may_evict {
@@ -528,8 +529,8 @@ impl<D: Device> Engine<D> {
             self.unstable.clear();
         }
         for key in group.keys.drain(..) {
-            if self.unstable.get(&key).is_some_and(|seq| *seq <= group.last_seq) {
-                self.unstable.remove(&key);
+            if !self.unstable.is_empty() {
+                self.unstable.durable(&key, group.last_seq);
             }
         }
         self.events.extend(group.tokens.drain(..).map(|token| Event::Committed { token, result: Ok(()) }));

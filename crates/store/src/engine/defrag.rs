@@ -8,9 +8,8 @@ use crate::alloc::Run;
 use crate::canary::Canary;
 use crate::device::{Device, Io};
 use crate::format::mutation::Mutation;
-use crate::format::values::Slot;
 use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX};
-use crate::state::Copying;
+use crate::state::{Copying, Located};
 use cairn_types::PgId;
 use std::ops::Range;
 
@@ -40,15 +39,15 @@ pub struct Move {
 }
 
 /// Number of places where neighbours in the object are none on the device.
-fn breaks(slots: &[Slot]) -> usize {
+fn breaks(slots: &[Located]) -> usize {
     let is_break =
-        |pair: &&[Slot]| !pair[0].is_hole() && !pair[1].is_hole() && pair[0].unit + 1 != pair[1].unit;
+        |pair: &&[Located]| !pair[0].is_hole() && !pair[1].is_hole() && pair[0].unit + 1 != pair[1].unit;
     slots.windows(2).filter(is_break).count()
 }
 
 impl<D: Device> Engine<D> {
     /// Starts to watch the blocks of read `id` for changes, if they are worth moving.
-    pub(super) fn consider_move(&mut self, id: u64, nid: u64, first: u64, slots: &[Slot]) {
+    pub(super) fn consider_move(&mut self, id: u64, nid: u64, first: u64, slots: &[Located]) {
         let (breaks, blocks) = (breaks(slots), slots.iter().filter(|slot| !slot.is_hole()).count());
         // The mark alone does not tell: it outlives clones that had reference counts.
         let mut marked = (first..).zip(slots).filter(|(_, slot)| slot.shared);
@@ -68,7 +67,7 @@ impl<D: Device> Engine<D> {
     }
 
     /// Writes the copy of what read `id` has returned, if that is watched and unchanged. Returns whether it does.
-    pub(super) fn start_move(&mut self, id: u64, pg: PgId, slots: &[Slot], data: &[u8]) -> bool {
+    pub(super) fn start_move(&mut self, id: u64, pg: PgId, slots: &[Located], data: &[u8]) -> bool {
         let Some(Copying { nid, blocks }) = self.state.copying.get(&id) else { return false };
         let (nid, blocks) = (*nid, blocks.clone());
         // A last block that was not read to its end stays.

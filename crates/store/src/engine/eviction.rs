@@ -2,6 +2,7 @@
 //!
 //! When too much logged data is in memory, it is *evicted*: only its position in the log is kept, and checkpoints store
 //! that. When the store is idle or the log half full, the oldest blocks are *reloaded*, and written back like others.
+//! In the second case the writes are no burst, so for a while none are evicted.
 
 use super::{Engine, Purpose};
 use crate::device::{AlignedBuf, Device, Io};
@@ -19,6 +20,9 @@ const BATCH_BLOCKS: usize = 128;
 const ENTRIES_MAX: u64 = 1 << 19;
 /// Bytes of the index region that allow one entry. The list then takes 1.6 % of it.
 const INDEX_BYTES_PER_ENTRY: u64 = 1 << 10;
+
+/// Rounds of the log without eviction after a burst has outgrown it. So sustained writes read back a sixteenth.
+const SUSTAINED_ROUNDS: u64 = 8;
 
 /// The reload of the oldest evicted blocks. One read is in flight at a time.
 #[derive(Debug, Default)]
@@ -55,6 +59,11 @@ impl<D: Device> Engine<D> {
     pub(super) fn may_evict(&self) -> bool {
         self.superblock.features.incompat & Features::LEVEL_3 != 0
             && self.superblock.log_bytes / 2 > self.dirty_bytes as u64
+    }
+
+    /// Whether new blocks may be evicted now.
+    pub(super) fn is_evicting(&self) -> bool {
+        self.may_evict() && self.counters.log_bytes >= self.evicts_from
     }
 
     /// Logged payload in memory above which it is evicted or written back, and from which nothing more is sequenced.
@@ -133,6 +142,9 @@ impl<D: Device> Engine<D> {
             || (self.has_evicted_too_much() && pending.bytes() < most + window);
         if !is_due || self.failure.is_some() {
             return;
+        }
+        if !self.is_resting {
+            self.evicts_from = self.counters.log_bytes + SUSTAINED_ROUNDS * self.superblock.log_bytes;
         }
         let Range { start: number, end } = pending.evicted().numbers();
         let failures = if self.reload.oldest.0 == number { self.reload.oldest.1 } else { 0 };

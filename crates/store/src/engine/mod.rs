@@ -12,7 +12,7 @@
 //! - A checkpoint's index is committed only when everything that it refers to is durable, and either flushed in
 //!   place or evicted (`checkpoint`). Only then does the allocator release its freed blocks, and the log its records
 //!   up to the oldest evicted block (`eviction`).
-//! - A read never sees a transaction that is not durable (`read`).
+//! - A read never sees a transaction that is not durable (`unstable`).
 //! - A request that needs a block or a page of the index from the device waits alone (`attempt`).
 //! - Superblocks, log and index are verified only between commits (`audit`).
 //! - After an error of a write, a flush or the index nothing more is written (`fail`).
@@ -21,6 +21,7 @@ mod attempt;
 mod audit;
 mod checkpoint;
 mod commit;
+mod conversion;
 mod defrag;
 mod discard;
 mod eviction;
@@ -41,6 +42,7 @@ mod split_tests;
 mod sums;
 mod throttle;
 mod torn;
+mod unstable;
 mod writeback;
 
 pub use attempt::Attempts;
@@ -61,7 +63,6 @@ use crate::limits::{BLOCK_BYTES, CHECKPOINT_ENTRIES, QUEUE_BYTES_MAX, QUEUE_TRAN
 use crate::pace::TURN_EVERY;
 use crate::state::State;
 use crate::txn::Transaction;
-use bytes::Bytes;
 use cairn_types::PgId;
 use checkpoint::Checkpointing;
 use commit::{Commit, Staged};
@@ -69,7 +70,6 @@ use discard::Discards;
 use log::Log;
 use read::Reads;
 use runner::IndexRunner;
-use rustc_hash::FxHashMap;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -190,15 +190,17 @@ pub struct Engine<D: Device> {
     last_seq: u64,
     /// Sequence number of the last durable transaction.
     durable_seq: u64,
-    /// Objects changed by transactions that are not durable yet, with the last such transaction.
-    unstable: FxHashMap<Bytes, u64>,
+    unstable: unstable::Unstable,
     checkpointing: Checkpointing,
+    conversion: conversion::Conversion,
     /// Whether the first queued transaction waits for space that a checkpoint frees.
     starved: bool,
     writebacks: usize,
     /// See [`crate::limits::DIRTY_BYTES_START`].
     dirty_bytes: usize,
     reload: eviction::Reload,
+    /// [`Counters::log_bytes`] from which blocks may be evicted again.
+    evicts_from: u64,
     audit: audit::Audit,
     discards: Discards,
     /// Whether background write-back is active. It continues until little is left.
@@ -266,7 +268,7 @@ impl<D: Device> Engine<D> {
     /// Starts to write everything in the log in place, until the next transaction arrives. Call it after a
     /// while without requests.
     pub fn rest(&mut self) {
-        self.is_resting = true;
+        (self.is_resting, self.evicts_from) = (true, 0);
         if self.state.dirty_entries() > CHECKPOINT_ENTRIES / 8 {
             self.request_checkpoint();
         }
@@ -389,6 +391,7 @@ impl<D: Device> Engine<D> {
             self.sequence();
             self.step_moves();
             self.step_commit();
+            self.step_conversion();
             self.step_checkpoint();
             if self.audit.is_active {
                 self.step_audit();

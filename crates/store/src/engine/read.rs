@@ -4,8 +4,8 @@ use super::{Attempts, Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device};
 use crate::error::{ReadError, SubmitError};
-use crate::format::values::Slot;
 use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
+use crate::state::Located;
 use bytes::{Bytes, BytesMut};
 use cairn_types::{ObjectId, ObjectKey, PgId};
 use smallvec::SmallVec;
@@ -56,6 +56,8 @@ pub struct Reads {
     waiting: Vec<u64>,
     next: u64,
     pub(super) fast: slab::Slab<super::fast_read::FastRead>,
+    /// Those of them that have their data, and wait for its checksums.
+    pub(super) unverified: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -80,7 +82,7 @@ struct Active {
     error: Option<ReadError>,
     attempts: Attempts,
     /// All its slots, if it belongs to a scrub.
-    scrubbed: Vec<Slot>,
+    scrubbed: Vec<Located>,
 }
 
 #[derive(Debug)]
@@ -94,11 +96,11 @@ enum Piece {
     },
     /// Blocks from the read cache, at the front of a buffer with room for what may follow.
     Cached {
-        slots: Vec<Slot>,
+        slots: Vec<Located>,
         buf: AlignedBuf,
     },
     Device {
-        slots: Vec<Slot>,
+        slots: Vec<Located>,
         /// Device offset of the first block's content. The others follow it.
         offset: u64,
         /// Blocks that are not in place yet, by their index in `slots`. They replace what the device returns.
@@ -135,6 +137,7 @@ impl Reads {
 
     pub fn take_tokens(&mut self) -> Vec<u64> {
         self.waiting.clear();
+        self.unverified.clear();
         let general = std::mem::take(&mut self.active).into_values().map(|active| active.token);
         general.chain(self.fast.drain().map(|read| read.token)).collect()
     }
@@ -157,10 +160,10 @@ impl<D: Device> Engine<D> {
     }
 
     /// Ends a read whose first block the device cannot read.
-    pub(super) fn refuse_read(&mut self, token: u64, request: &ReadRequest, slot: Slot, source: io::Error) {
-        self.state.found_damaged(slot.unit);
+    pub(super) fn refuse_read(&mut self, token: u64, request: &ReadRequest, unit: u64, source: io::Error) {
+        self.state.found_damaged(unit);
         self.state.read_errors += 1;
-        let (object, device_offset) = (request.object.to_string().into(), slot.unit * BLOCK_BYTES);
+        let (object, device_offset) = (request.object.to_string().into(), unit * BLOCK_BYTES);
         let error =
             ReadError::Device { object, offset: request.offset, device_offset, source: Arc::new(source) };
         self.events.push(Event::Read { token, result: Err(error) });
@@ -193,6 +196,11 @@ impl<D: Device> Engine<D> {
 
     /// Resumes reads that waited.
     pub(super) fn step_reads(&mut self) {
+        if !self.reads.unverified.is_empty() {
+            std::mem::take(&mut self.reads.unverified)
+                .into_iter()
+                .for_each(|read| self.verify_fast_read(read));
+        }
         if self.reads.waiting.is_empty() {
             return;
         }
@@ -207,7 +215,8 @@ impl<D: Device> Engine<D> {
     fn start_read(&mut self, id: u64) {
         let Some(mut active) = self.reads.active.remove(&id) else { return };
         let mut attempts = std::mem::take(&mut active.attempts);
-        let resolved = if self.unstable.contains_key(&active.key) {
+        let ReadRequest { offset, len, .. } = active.request;
+        let resolved = if self.unstable.overlaps(&active.key, offset..offset.saturating_add(len)) {
             None
         } else {
             self.attempt(&mut attempts, |engine| engine.resolve(id, &mut active))
@@ -260,21 +269,22 @@ impl<D: Device> Engine<D> {
         if active.len == 0 {
             return Ok(());
         }
-        let slots = self.state.slots(head.nid, active.first_block..end.div_ceil(BLOCK_BYTES))?;
+        let slots = self.state.locate(head.nid, active.first_block..end.div_ceil(BLOCK_BYTES))?;
         if self.is_scrubbing(&active.request) {
             active.scrubbed = slots.to_vec();
             if Self::may_move(&active.request) {
                 self.consider_move(id, head.nid, active.first_block, &slots);
             }
         }
-        let is_adjacent =
-            |a: &Slot, b: &Slot| !a.is_hole() && !b.is_hole() && self.state.are_adjacent(a.unit, b.unit);
-        let runs: SmallVec<&[Slot], 4> =
+        let is_adjacent = |a: &Located, b: &Located| {
+            !a.is_hole() && !b.is_hole() && self.state.are_adjacent(a.unit, b.unit)
+        };
+        let runs: SmallVec<&[Located], 4> =
             slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)).collect();
         let mut done = 0;
         for run in runs {
             if active.tries < TRIES_MAX && self.is_read_whole(run, !active.request.bypass_cache) {
-                let logged = |(at, slot): (usize, &Slot)| {
+                let logged = |(at, slot): (usize, &Located)| {
                     Some((at, Bytes::copy_from_slice(self.state.pending.get(slot.unit)?)))
                 };
                 let logged = run.iter().enumerate().filter_map(logged).collect();
@@ -291,7 +301,7 @@ impl<D: Device> Engine<D> {
     }
 
     /// Whether adjacent blocks are best read with one request, although some may be in memory. See [`GAPS_MAX`].
-    fn is_read_whole(&self, run: &[Slot], uses_cache: bool) -> bool {
+    fn is_read_whole(&self, run: &[Located], uses_cache: bool) -> bool {
         if run.len() == 1 {
             return false;
         }
@@ -311,7 +321,7 @@ impl<D: Device> Engine<D> {
         &mut self,
         active: &mut Active,
         at: usize,
-        slot: Slot,
+        slot: Located,
         room: usize,
     ) -> Result<(), ReadError> {
         let most = active.piece_blocks_max();
@@ -338,7 +348,8 @@ impl<D: Device> Engine<D> {
             }
         } else if active.tries >= TRIES_MAX {
             let offset = (active.first_block + at as u64) * BLOCK_BYTES;
-            let data = self.state.read_block(slot, || (active.request.object.to_string().into(), offset))?;
+            let data =
+                self.state.read_block(slot.into(), || (active.request.object.to_string().into(), offset))?;
             active.pieces.push(Piece::Memory { data, crc: slot.crc });
         } else {
             let offset = self.state.content_offset(slot.unit);
@@ -414,9 +425,10 @@ impl<D: Device> Engine<D> {
             && let Some((block, slot, read_at, found)) = first_damaged(&active)
         {
             active.tries += 1;
-            let is_still_there = self.state.slot(active.nid, block).is_ok_and(|now| now == slot)
-                && self.state.pending.get(slot.unit).is_none()
-                && self.state.content_offset(slot.unit) == read_at;
+            let is_still_there =
+                self.state.locate(active.nid, block..block + 1).is_ok_and(|now| now[0] == slot)
+                    && self.state.pending.get(slot.unit).is_none()
+                    && self.state.content_offset(slot.unit) == read_at;
             if !is_still_there {
                 // It was overwritten or moved during the read.
                 self.reads.active.insert(id, active);
@@ -488,7 +500,7 @@ impl<D: Device> Engine<D> {
 }
 
 /// The first block whose content does not match its checksum: (block, slot, where it was read, checksum found).
-fn first_damaged(active: &Active) -> Option<(u64, Slot, u64, u32)> {
+fn first_damaged(active: &Active) -> Option<(u64, Located, u64, u32)> {
     let mut block = active.first_block;
     for piece in &active.pieces {
         if let Piece::Device { slots, offset, buf: Some(buf), .. } = piece {

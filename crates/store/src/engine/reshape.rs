@@ -42,6 +42,12 @@ impl<D: Device> Engine<D> {
         if new & Features::LEVEL_3 != 0 && self.failure.is_none() {
             self.state.index().mirroring.turn_on();
         }
+        if new & Features::LEVEL_4 != 0
+            && self.failure.is_none()
+            && let Err(error) = self.state.begin_extents()
+        {
+            self.fail(error);
+        }
         self.request_checkpoint();
         self.check()
     }

@@ -77,7 +77,7 @@ impl<D: Device> Engine<D> {
         let head = self.head(pg, object)?;
         let blocks =
             offset / BLOCK_BYTES..offset.saturating_add(len).min(head.size).max(offset) / BLOCK_BYTES;
-        let slots = self.state.slots(head.nid, blocks.clone())?;
+        let slots = self.state.locate(head.nid, blocks.clone())?;
         let scrub = self.scrubs.get(&pg);
         let (mut range, mut is_open) = (ScrubRange::default(), false);
         for (block, slot) in blocks.zip(slots) {

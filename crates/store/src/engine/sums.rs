@@ -24,7 +24,7 @@ impl<D: Device> Engine<D> {
         let (mut sums, mut is_damaged) = (Vec::new(), false);
         for (offset, len) in ranges {
             for block in offset.div_ceil(BLOCK_BYTES)..(offset + len) / BLOCK_BYTES {
-                let slot = self.state.slot(head.nid, block)?;
+                let slot = self.state.locate(head.nid, block..block + 1)?[0];
                 sums.push((!slot.is_hole()).then_some(slot.crc));
                 is_damaged |= !slot.is_hole() && self.state.damaged.contains(&slot.unit);
             }

@@ -25,7 +25,7 @@ impl<D: Device> Engine<D> {
             (false, false) => self.dirty_bounds().0,
         };
         // What is about to be evicted needs no write.
-        let is_recording = self.may_evict() && !self.is_resting && self.durable_seq < self.last_seq;
+        let is_recording = self.is_evicting() && !self.is_resting && self.durable_seq < self.last_seq;
         let evictable = if is_recording {
             self.state.pending.evictable() * BLOCK_BYTES as usize + self.staged_bytes as usize
         } else {

@@ -1,12 +1,14 @@
 //! Families: the same shard of several versions of an object, in one value of the index.
 
 use super::codec::{Malformed, Put, Reader, put_varint};
-use super::values::{Shard, Slot};
+use super::values::{InlineCrc, Shard, Slot};
 use crate::limits::{SHARD_BLOCKS, UNITS_MAX};
 use bytes::Bytes;
 
-/// Version of a family's encoding, in its first byte.
-const VERSION: u8 = 1;
+/// First byte of a family's encoding.
+const VERSION: u8 = 2;
+/// The same before level 4, when each run ended with its checksums.
+const WITH_CHECKSUMS: u8 = 1;
 
 /// A shard that is stored in a family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +53,7 @@ pub(crate) struct Block {
     pub unit: u64,
     /// One bit for each member that has it.
     pub members: u64,
-    pub crc: u32,
+    pub crc: InlineCrc,
     /// Position in the shard.
     pub place: u8,
     /// Whether something else than this entry may refer to the unit, so that it may have a reference count.
@@ -85,7 +87,7 @@ impl Block {
 /// write adds one, however much the versions share.
 ///
 /// Invariants: blocks ascend by place, then unit. Each has a member, and a member has at most one block in a place.
-/// A member without blocks does not exist.
+/// A member without blocks does not exist. In the index, either all blocks have their checksums or none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Family {
     pub(crate) blocks: Vec<Block>,
@@ -142,14 +144,17 @@ impl Family {
         let mut blocks = self.blocks.clone();
         blocks.sort_unstable_by_key(|block| (block.unit, block.place));
         let mut out = Vec::with_capacity(16 + 6 * blocks.len());
-        out.put_u8(VERSION);
+        let has_checksums = blocks.first().is_some_and(|block| block.crc.get().is_some());
+        out.put_u8(if has_checksums { WITH_CHECKSUMS } else { VERSION });
         let mut last_unit = 0;
         for run in blocks.chunk_by(Block::is_followed_by) {
             let (first, more) = (run[0], run.len() - 1);
             out.extend([first.place, more as u8]);
             put_varint(&mut out, (first.unit - last_unit) << 1 | u64::from(first.counted));
             put_varint(&mut out, first.members);
-            run.iter().for_each(|block| out.put_u32(block.crc));
+            if has_checksums {
+                run.iter().for_each(|block| out.extend(block.crc.bytes()));
+            }
             last_unit = run[more].unit;
         }
         out
@@ -158,7 +163,8 @@ impl Family {
     /// Decodes a value of the index.
     pub fn decode(bytes: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        if reader.u8()? != VERSION || reader.left() == 0 {
+        let version = reader.u8()?;
+        if ![VERSION, WITH_CHECKSUMS].contains(&version) || reader.left() == 0 {
             return Err(Malformed);
         }
         let mut blocks: Vec<Block> = Vec::new();
@@ -167,7 +173,7 @@ impl Family {
             let (place, more, word, members) =
                 (reader.u8()?, reader.u8()?, reader.varint()?, reader.varint()?);
             let unit = blocks.last().map_or(0, |last| last.unit) + (word >> 1);
-            let first = Block { unit, members, crc: 0, place, counted: word & 1 == 1 };
+            let first = Block { unit, members, crc: InlineCrc::NONE, place, counted: word & 1 == 1 };
             // Every state has exactly one encoding.
             let is_next =
                 |last: &Block| (last.unit, last.place) < (unit, place) && !last.is_followed_by(&first);
@@ -183,7 +189,8 @@ impl Family {
                     return Err(Malformed);
                 }
                 taken[usize::from(place)] |= members;
-                blocks.push(Block { unit, place, crc: reader.u32()?, ..first });
+                let crc = if version == WITH_CHECKSUMS { reader.u32()?.into() } else { InlineCrc::NONE };
+                blocks.push(Block { unit, place, crc, ..first });
             }
         }
         blocks.sort_by_key(|block| block.place);

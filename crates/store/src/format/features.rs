@@ -21,7 +21,7 @@ impl Features {
     /// The `incompat` bit of level 3: data that is flushed together with its record, and evicted blocks.
     pub const LEVEL_3: u64 = 1 << 3;
 
-    /// The `incompat` bit of level 4, whose forms an OSD may have stored.
+    /// The `incompat` bit of level 4: extents, the table of checksums, deltas, and the OSD's values of that level.
     pub const LEVEL_4: u64 = 1 << 4;
 
     /// The `incompat` bit of a store that is encrypted with AES-256-XTS. It is set at creation, or never.

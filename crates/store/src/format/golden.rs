@@ -187,7 +187,7 @@ fn heads() {
 fn shard() -> Shard {
     let mut shard = Shard::default();
     let mut set = |block: usize, unit, shared| {
-        shard.slots[block] = Slot { unit, crc: 0x1000_0000 + block as u32, shared };
+        shard.slots[block] = Slot { unit, crc: (0x1000_0000 + block as u32).into(), shared };
     };
     set(0, 0x0100, false);
     set(1, 0x0101, false);
@@ -208,7 +208,7 @@ fn shards() {
     refused_or_the_same("shard", &shard().encode(), nothing, recode_shard);
     let mut whole = Shard::default();
     for (block, slot) in whole.slots.iter_mut().enumerate() {
-        *slot = Slot { unit: 5000 + block as u64, crc: block as u32, shared: false };
+        *slot = Slot { unit: 5000 + block as u64, crc: (block as u32).into(), shared: false };
     }
     golden("shard_in_one_run", &whole.encode());
     refused_or_the_same("shard in one run", &whole.encode(), nothing, recode_shard);
@@ -325,7 +325,7 @@ fn families() {
     for (members, place, unit) in
         [(3, 0, 70_000), (3, 1, 70_001), (2, 2, 70_002), (1, 2, 9), (1 << 63, 255, 9)]
     {
-        family.add(members, place, Slot { unit, crc: 0x0102_0304 + unit as u32, shared: unit == 9 });
+        family.add(members, place, Slot { unit, crc: (0x0102_0304 + unit as u32).into(), shared: unit == 9 });
     }
     golden("family", &family.encode());
     assert_eq!(Family::decode(family.encode().into()).as_ref(), Ok(&family));
@@ -549,4 +549,34 @@ fn evicted_blocks() {
     refused_or_the_same("evicted", &chunk, nothing, |bytes| {
         Chunk::decode(Bytes::copy_from_slice(bytes)).ok().map(|chunk| chunk.encode())
     });
+}
+
+#[test]
+fn forms_without_checksums() {
+    use super::extents::Extents;
+    use super::values::InlineCrc;
+    let extents = Extents::of(&shard()).encode();
+    golden("extents", &extents);
+    refused_or_the_same("extents", &extents, nothing, |bytes| {
+        Extents::decode(Bytes::copy_from_slice(bytes)).ok().map(|extents| extents.encode())
+    });
+    let mut family = Family::default();
+    for (members, place, unit) in [(0b11, 0, 700), (0b11, 1, 701), (0b01, 2, 702), (0b10, 2, 9)] {
+        family.add(members, place, Slot { unit, crc: InlineCrc::NONE, shared: unit == 9 });
+    }
+    golden("family-extents", &family.encode());
+    assert_eq!(Family::decode(family.encode().into()), Ok(family));
+}
+
+#[test]
+fn deltas() {
+    use super::deltas::{ChecksumDelta, EntryDelta};
+    let mut out = Vec::new();
+    EntryDelta::encode(&mut out, b"key", |out| out.extend(b"value"));
+    ChecksumDelta::encode(&mut out, 300, &[(1, 0x0102_0304), (999, 5)]);
+    golden("deltas", &out);
+    let mut reader = Reader::new(out.into());
+    assert_eq!(EntryDelta::decode(&mut reader), Ok(EntryDelta { key: "key".into(), value: "value".into() }));
+    let checksums = vec![(1, 0x0102_0304), (999, 5)];
+    assert_eq!(ChecksumDelta::decode(&mut reader), Ok(ChecksumDelta { page: 300, checksums }));
 }

@@ -2,8 +2,10 @@
 //! constant times the length of their input.
 
 pub mod codec;
+pub mod deltas;
 pub mod evicted;
 pub mod extension;
+pub mod extents;
 pub mod family;
 pub mod features;
 #[cfg(test)]

@@ -85,14 +85,14 @@ fn shard() -> impl Strategy<Value = Shard> {
         let crc_of = |block: usize| crc.wrapping_mul(block as u32 + 1);
         if whole {
             for (block, slot) in shard.slots.iter_mut().enumerate() {
-                *slot = Slot { unit: 1 + block as u64, crc: crc_of(block), shared: false };
+                *slot = Slot { unit: 1 + block as u64, crc: crc_of(block).into(), shared: false };
             }
         }
         for (first, len, unit, shared) in runs {
             let end = (first + len).min(SHARD_BLOCKS);
             for (block, slot) in shard.slots.iter_mut().enumerate().take(end).skip(first) {
                 let unit = unit + (block - first) as u64;
-                *slot = Slot { unit, crc: crc_of(block), shared };
+                *slot = Slot { unit, crc: crc_of(block).into(), shared };
             }
         }
         shard

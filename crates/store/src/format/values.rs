@@ -45,7 +45,7 @@ impl Head {
         out[at..at + 4].copy_from_slice(&len.to_le_bytes());
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(VERSION);
         out.extend_from_slice([self.nid, self.size, self.omap].map(u64::to_le_bytes).as_flattened());
         out.put_bytes(&self.omap_header);
@@ -75,13 +75,38 @@ impl Head {
     }
 }
 
+/// The CRC-32 of a block, where it stands beside the block's place: in a transaction, and in the forms before level 4.
+/// Otherwise the table of checksums has it. As bytes, so that a slot takes 16.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct InlineCrc(Option<[u8; 4]>);
+
+impl InlineCrc {
+    pub const NONE: InlineCrc = InlineCrc(None);
+
+    #[inline]
+    pub fn get(self) -> Option<u32> {
+        self.0.map(u32::from_le_bytes)
+    }
+
+    /// Its encoding in a form that has all checksums inline.
+    pub(super) fn bytes(self) -> [u8; 4] {
+        self.0.expect("a block in an old form has its checksum")
+    }
+}
+
+impl From<u32> for InlineCrc {
+    #[inline]
+    fn from(crc: u32) -> Self {
+        InlineCrc(Some(crc.to_le_bytes()))
+    }
+}
+
 /// Location of one block. Unit 0 never holds data; it stands for a hole.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Slot {
     /// Device block: byte position divided by 4096; 0 for a hole.
     pub unit: u64,
-    /// CRC-32 of the block; 0 for a hole.
-    pub crc: u32,
+    pub crc: InlineCrc,
     /// Whether other slots may refer to the same unit. If so, check its reference count before writing or
     /// freeing it.
     pub shared: bool,
@@ -89,7 +114,7 @@ pub struct Slot {
 
 impl Slot {
     /// A block that reads as zeros.
-    pub const HOLE: Slot = Slot { unit: 0, crc: 0, shared: false };
+    pub const HOLE: Slot = Slot { unit: 0, crc: InlineCrc::NONE, shared: false };
 
     /// Whether the block reads as zeros.
     pub fn is_hole(&self) -> bool {
@@ -150,7 +175,7 @@ impl Shard {
         self.slots.iter().all(Slot::is_hole)
     }
 
-    /// Encodes the locations: runs of adjacent blocks as (first block, count, unit, shared), then the checksums
+    /// Encodes it as before level 4: runs of adjacent blocks as (first block, count, unit, shared), then the checksums
     /// of all blocks in order.
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, mut runs, mut first) = (Vec::with_capacity(5 + 8 * 10 + SHARD_BLOCKS * 4), 0_u32, 0);
@@ -166,7 +191,7 @@ impl Shard {
                 if slot.unit != unit + count as u64 || slot.shared != shared {
                     break;
                 }
-                *crc = slot.crc.to_le_bytes();
+                *crc = slot.crc.bytes();
                 count += 1;
             }
             // The count is stored less one, so that a run can have all 256 blocks.
@@ -208,12 +233,12 @@ impl Shard {
             }
             joined = Some((first + len, end, shared));
             for (step, slot) in shard.slots[first..first + len].iter_mut().enumerate() {
-                *slot = Slot { unit: unit + step as u64, crc: 0, shared };
+                *slot = Slot { unit: unit + step as u64, crc: InlineCrc::NONE, shared };
             }
             next = first + len;
         }
         for slot in shard.slots.iter_mut().filter(|slot| !slot.is_hole()) {
-            slot.crc = reader.u32()?;
+            slot.crc = reader.u32()?.into();
         }
         reader.end()?;
         Ok(shard)

@@ -7,6 +7,7 @@ use crate::device::BlockingDevice;
 use crate::engine::OpenOptions;
 use crate::engine::open::load;
 use crate::error::StoreError;
+use crate::format::features::Features;
 use crate::format::superblock::Superblock;
 use crate::format::values::Checkpoint;
 use crate::index::Batch;
@@ -42,6 +43,7 @@ pub(super) fn index(device: &Arc<dyn BlockingDevice>, superblock: &mut Superbloc
     let (before, _) = state.index().load(|_, _| true)?;
     let batch = Batch {
         shards: found.orphan_shards.drain(..).map(|key| (key, None)).collect(),
+        has_extents: superblock.features.incompat & Features::LEVEL_4 != 0,
         dropped_omaps: found.orphan_omaps,
         dropped_journals: found.orphan_journals,
         refs: found.refs,
@@ -88,6 +90,8 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
         due.iter().for_each(|due| state.pending.written(due.unit, due.seq));
     }
     device.sync().map_err(flush_error)?;
+    // A delta would bring back what the repair removes from its table.
+    state.folds_all = true;
     let (batch, _) = state.take_batch(last_seq + 1, log.position_after(last_seq));
     commit(&mut state, superblock, batch)
 }

@@ -262,7 +262,7 @@ fn a_repair_removes_orphaned_entries() {
     let unit = superblock.data_offset / BLOCK + 500;
     tamper(&device, &superblock, |_, checkpoint| {
         let mut shard = Shard::default();
-        shard.slots[3] = Slot { unit, crc: 1, shared: false };
+        shard.slots[3] = Slot { unit, crc: 1.into(), shared: false };
         Batch {
             shards: vec![((77, 2), Some(whole(shard)))],
             omap: Arc::new([((78, "key".into()), Some("value".into()))].into()),
@@ -371,8 +371,8 @@ fn ambiguous_damage_is_not_repaired() {
     tamper(&device, &superblock, |_, checkpoint| {
         let mut shard = Shard::default();
         // Another object's block, a block beyond the device, and a block after the end of the object.
-        shard.slots[0] = Slot { unit: unit + 20, crc: 1, shared: false };
-        shard.slots[1] = Slot { unit: 1 << 40, crc: 1, shared: false };
+        shard.slots[0] = Slot { unit: unit + 20, crc: 1.into(), shared: false };
+        shard.slots[1] = Slot { unit: 1 << 40, crc: 1.into(), shared: false };
         let head = crate::format::values::Head { nid: 50, size: BLOCK, ..Default::default() };
         let lost = PgId { pool: PoolId(1), seed: 9 };
         Batch {
@@ -385,7 +385,7 @@ fn ambiguous_damage_is_not_repaired() {
                         common: None,
                         slots: {
                             let mut slots = [Slot::HOLE; 256];
-                            slots[0] = Slot { unit: unit + 30, crc: 1, shared: true };
+                            slots[0] = Slot { unit: unit + 30, crc: 1.into(), shared: true };
                             slots
                         },
                     })),

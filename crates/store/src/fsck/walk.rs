@@ -11,10 +11,10 @@ use crate::error::{Damage, ReadError, StoreError};
 use crate::format::family::Member;
 use crate::format::journal::JournalHead;
 use crate::format::superblock::Superblock;
-use crate::format::values::{Head, Shard, ShardKey, Slot};
+use crate::format::values::{Head, Shard, ShardKey};
 use crate::key::{object_of, pg_of};
 use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, SHARD_BLOCKS};
-use crate::state::State;
+use crate::state::{Located, State};
 use bytes::Bytes;
 use cairn_types::PgId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ struct Walker<'a> {
 }
 
 /// Adjacent device blocks of an object: (byte offset in the object, slot).
-type Run = Vec<(u64, Slot)>;
+type Run = Vec<(u64, Located)>;
 
 /// Visits everything. An error of the index ends the walk early and becomes a finding.
 pub(super) fn walk(
@@ -292,7 +292,14 @@ impl Walker<'_> {
                         }
                     };
                 }
-                if !self.refer(object, offset, *slot) || !self.deep {
+                let slot = match self.state.located(*slot) {
+                    Ok(slot) => slot,
+                    Err(error) => {
+                        self.findings.entry(error)?;
+                        break;
+                    }
+                };
+                if !self.refer(object, offset, slot) || !self.deep {
                     continue;
                 }
                 if run.last().is_some_and(|(_, last)| last.unit + 1 != slot.unit)
@@ -301,7 +308,7 @@ impl Walker<'_> {
                     self.verify(object, &run);
                     run.clear();
                 }
-                run.push((offset, *slot));
+                run.push((offset, slot));
             }
         }
         self.used_but_free(object, unmarked);
@@ -319,7 +326,7 @@ impl Walker<'_> {
 
     /// Counts a reference to a device block. Returns whether it is the first one with this checksum, so that
     /// the block needs to be verified.
-    fn refer(&mut self, object: &str, offset: u64, slot: Slot) -> bool {
+    fn refer(&mut self, object: &str, offset: u64, slot: Located) -> bool {
         let device_offset = slot.unit * BLOCK_BYTES;
         let is_first = self.walk.alloc.mark_used(slot.unit);
         if is_first {
@@ -395,7 +402,7 @@ impl Walker<'_> {
     fn orphans(&mut self) -> Result<(), StoreError> {
         let known = self.walk.orphan_shards.len();
         let (nids, orphans) = (&self.nids, &mut self.walk.orphan_shards);
-        self.state.each_shard(|nid, shard| {
+        self.state.each_shard(.., |(nid, shard)| {
             if nids.lacks(nid) {
                 orphans.push((nid, shard));
             }

@@ -1,10 +1,10 @@
 //! The changes that a checkpoint writes to the index.
 
 use super::database::{Instance, Place};
-use super::shards::{FAMILIES, Stored};
+use super::shards::{self, Stored};
 use super::{
-    BITMAP, CHECKPOINT, COLLECTIONS, COMMON_SHARDS, HEADS, Index, JournalBatch, META, OMAP, REFS, SHARD_REFS,
-    SHARDS, evicted, journal, spans,
+    Appended, BITMAP, CHECKPOINT, COLLECTIONS, COMMON_SHARDS, ChecksumChanges, HEADS, Index, JournalBatch,
+    META, OMAP, REFS, SHARD_REFS, checksums, deltas, evicted, journal, spans,
 };
 use crate::error::{IndexError, StoreError};
 use crate::format::evicted::Chunk;
@@ -32,6 +32,12 @@ pub struct Batch {
     pub shards: Vec<(ShardKey, Option<Arc<Stored>>)>,
     /// Families by number; `None` for those without members.
     pub families: Vec<(u64, Option<Arc<Family>>)>,
+    /// Whether shards and families go to the tables of level 4.
+    pub has_extents: bool,
+    /// Pages of checksums with their changes, in order.
+    pub checksums: Vec<(u64, ChecksumChanges)>,
+    /// Changes of the lists of deltas, by their [kind](crate::format::deltas::Kind).
+    pub deltas: [Appended; 3],
     /// Shards that several objects have in common; `None` for those that none has any more.
     pub common_shards: Vec<(ShardKey, Option<Arc<Shard>>)>,
     /// Numbers of objects that have a common shard. Those that none has are removed.
@@ -128,13 +134,11 @@ impl Index {
                 }
                 tally.sub(old.map(|old| key.len() + old.value().len()));
             }
-            put_all(txn.open_table(SHARDS).map_err(IndexError)?, &batch.shards, Stored::encode, &mut tally)?;
+            shards::commit(&txn, batch, &mut tally)?;
+            checksums::commit(&txn, &batch.checksums, &self.pace)?;
+            deltas::commit(&txn, &batch.deltas, &self.pace)?;
             let table = txn.open_table(COMMON_SHARDS).map_err(IndexError)?;
             put_all(table, &batch.common_shards, Shard::encode, &mut tally)?;
-            if !batch.families.is_empty() {
-                let table = txn.open_table(FAMILIES).map_err(IndexError)?;
-                put_all(table, &batch.families, Family::encode, &mut tally)?;
-            }
             let mut table = txn.open_table(SHARD_REFS).map_err(IndexError)?;
             for &(key, count) in &batch.shard_refs {
                 let old = if count > 0 {
@@ -196,7 +200,7 @@ impl Index {
 }
 
 /// Sets and removes entries of a table whose keys have a fixed length.
-fn put_all<K: for<'a> redb::Key<SelfType<'a> = K> + 'static, V>(
+pub(super) fn put_all<K: shards::Key, V>(
     mut table: redb::Table<'_, K, &'static [u8]>,
     entries: &[(K, Option<Arc<V>>)],
     encode: fn(&V) -> Vec<u8>,

@@ -2,7 +2,9 @@
 //! the device. Writes never wait for it.
 
 mod batch;
+mod checksums;
 mod database;
+mod deltas;
 mod evicted;
 mod free_map;
 mod journal;
@@ -11,6 +13,8 @@ mod space;
 mod spans;
 
 pub use batch::Batch;
+pub use checksums::{ChecksumChanges, ChecksumPage};
+pub use deltas::Appended;
 pub use journal::JournalBatch;
 pub use shards::{Stored, damaged_family};
 pub use space::Space;
@@ -35,7 +39,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 const META: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("meta");
 const COLLECTIONS: TableDefinition<'_, &[u8], ()> = TableDefinition::new("collections");
 const HEADS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("heads");
-const SHARDS: TableDefinition<'_, (u64, u32), &[u8]> = TableDefinition::new("shards");
 const COMMON_SHARDS: TableDefinition<'_, (u64, u32), &[u8]> = TableDefinition::new("common_shards");
 const SHARD_REFS: TableDefinition<'_, (u64, u32), u32> = TableDefinition::new("shard_refs");
 const OMAP: TableDefinition<'_, (u64, &[u8]), &[u8]> = TableDefinition::new("omap");
@@ -79,9 +82,10 @@ type Panicked = Arc<OnceLock<StoreError>>;
 /// The state of the last checkpoint, unchanged by later ones while it is read.
 pub struct Snapshot {
     heads: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    shards: ReadOnlyTable<(u64, u32), &'static [u8]>,
+    shards: shards::Tables<ShardKey>,
     common_shards: ReadOnlyTable<(u64, u32), &'static [u8]>,
-    families: Option<ReadOnlyTable<u64, &'static [u8]>>,
+    families: shards::Tables<u64>,
+    checksums: Option<ReadOnlyTable<u64, &'static [u8]>>,
     shard_refs: ReadOnlyTable<(u64, u32), u32>,
     omap: ReadOnlyTable<(u64, &'static [u8]), &'static [u8]>,
     refs: ReadOnlyTable<u64, u32>,
@@ -194,12 +198,10 @@ impl Index {
             let txn = self.current().db.begin_read().map_err(IndexError)?;
             Ok(Snapshot {
                 heads: txn.open_table(HEADS).map_err(IndexError)?,
-                shards: txn.open_table(SHARDS).map_err(IndexError)?,
+                shards: shards::Tables::open(&txn, shards::SHARDS)?,
                 common_shards: txn.open_table(COMMON_SHARDS).map_err(IndexError)?,
-                families: match txn.open_table(shards::FAMILIES) {
-                    Err(redb::TableError::TableDoesNotExist(_)) => None,
-                    table => Some(table.map_err(IndexError)?),
-                },
+                families: shards::Tables::open(&txn, shards::FAMILIES)?,
+                checksums: shards::open_filled(&txn, checksums::CHECKSUMS)?,
                 shard_refs: txn.open_table(SHARD_REFS).map_err(IndexError)?,
                 omap: txn.open_table(OMAP).map_err(IndexError)?,
                 refs: txn.open_table(REFS).map_err(IndexError)?,
@@ -265,28 +267,6 @@ impl Snapshot {
             for entry in self.shard_refs.iter().map_err(IndexError)? {
                 let (key, count) = entry.map_err(IndexError)?;
                 visit(key.value(), count.value());
-            }
-            Ok(())
-        })
-    }
-
-    /// Indices of the shards that an object has, from `first` on.
-    pub fn shard_numbers(&self, nid: u64, first: u32) -> Result<Vec<u32>, StoreError> {
-        guarded(&self.panicked, || {
-            let range = self.shards.range((nid, first)..=(nid, u32::MAX)).map_err(IndexError)?;
-            range.map(|entry| Ok(entry.map_err(IndexError)?.0.value().1)).collect()
-        })
-    }
-
-    /// Calls `visit` for all shards, in order.
-    pub fn each_shard(
-        &self,
-        mut visit: impl FnMut(u64, u32) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        guarded(&self.panicked, || {
-            for entry in self.shards.iter().map_err(IndexError)? {
-                let key = entry.map_err(IndexError)?.0.value();
-                visit(key.0, key.1)?;
             }
             Ok(())
         })

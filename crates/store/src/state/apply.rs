@@ -2,8 +2,9 @@
 
 use super::{SPENT_STEP, State, shard_of};
 use crate::error::StoreError;
+use crate::format::extents::Extents;
 use crate::format::mutation::Mutation;
-use crate::format::values::{Head, Shard, ShardKey, Slot};
+use crate::format::values::{Head, InlineCrc, Shard, ShardKey, Slot};
 use crate::index::Stored;
 use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS};
 use bytes::Bytes;
@@ -136,9 +137,16 @@ impl State {
         self.forget_content(unit, crcs.len() as u64);
         if !self.overwrite(nid, block, unit, crcs) {
             self.added_bytes += 16 * crcs.len() as u64;
-            let slots: SmallVec<Slot, 16> =
-                crcs.iter().zip(unit..).map(|(&crc, unit)| Slot { unit, crc, shared: false }).collect();
+            let inline = |crc: u32| if self.has_extents { InlineCrc::NONE } else { crc.into() };
+            let slots: SmallVec<Slot, 16> = crcs
+                .iter()
+                .zip(unit..)
+                .map(|(&crc, unit)| Slot { unit, crc: inline(crc), shared: false })
+                .collect();
             self.replace(nid, block, &slots, false)?;
+        }
+        if self.has_extents {
+            self.checksums.set(unit, crcs);
         }
         let Some(payload) = payload else {
             // Earlier logged content of these blocks must not be written over the new data.
@@ -186,6 +194,10 @@ impl State {
                 self.forget_freed(first_freed);
                 continue;
             }
+            if self.replace_in_extents(key, first, new, discard)? {
+                self.forget_freed(first_freed);
+                continue;
+            }
             let old = self.take_shard(key)?;
             if old.is_none() && new.iter().all(Slot::is_hole) {
                 continue;
@@ -200,6 +212,31 @@ impl State {
             self.put_shard(key, shard);
         }
         Ok(())
+    }
+
+    /// [`Self::replace`] within one shard. Returns `false`, and does nothing, if the shard has an older form.
+    fn replace_in_extents(
+        &mut self,
+        key: ShardKey,
+        first: usize,
+        slots: &[Slot],
+        discard: bool,
+    ) -> Result<bool, Misfit> {
+        let (stored, none) = (self.stored(key)?, Extents::default());
+        let old = match stored.as_deref() {
+            Some(Stored::Extents(extents)) => extents,
+            None if self.has_extents => &none,
+            _ => return Ok(false),
+        };
+        for (place, new) in (first..).zip(slots) {
+            self.exchange(old.slot(place), *new, discard)?;
+            self.take_over(new.unit, new.crc);
+        }
+        let new = old.with(first, slots);
+        if new != *old {
+            self.put_stored(key, (!new.is_empty()).then_some(Stored::Extents(new)));
+        }
+        Ok(true)
     }
 
     /// Gives up the reference of one slot for that of another, which nothing else uses.
@@ -229,9 +266,20 @@ impl State {
     }
 
     pub(super) fn put_shard(&mut self, key: ShardKey, shard: Arc<Shard>) {
-        let value = (!shard.is_empty()).then(|| Arc::new(Stored::Whole(shard)));
-        self.added_bytes += if value.is_some() { SHARD_BYTES } else { 0 };
-        self.shards.put(key, value, self.generation);
+        let stored = if shard.is_empty() {
+            None
+        } else if self.has_extents && shard.common.is_none() {
+            shard.slots.iter().for_each(|slot| self.take_over(slot.unit, slot.crc));
+            Some(Stored::Extents(Extents::of(&shard)))
+        } else {
+            Some(Stored::Whole(shard))
+        };
+        self.put_stored(key, stored);
+    }
+
+    fn put_stored(&mut self, key: ShardKey, stored: Option<Stored>) {
+        self.added_bytes += if stored.is_some() { SHARD_BYTES } else { 0 };
+        self.shards.put(key, stored.map(Arc::new), self.generation);
     }
 
     /// Removes one reference to a block. The caller informs `pending` of freed blocks.

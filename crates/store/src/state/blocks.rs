@@ -100,7 +100,10 @@ impl Planner<'_> {
                 if self.state.damaged.contains(&other.unit) {
                     return Ok(());
                 }
-                if own.is_hole() || other.is_hole() || own.crc != other.crc || own.unit == other.unit {
+                if own.is_hole() || other.is_hole() || own.unit == other.unit {
+                    continue;
+                }
+                if self.state.located(own)?.crc != self.state.located(other)?.crc {
                     continue;
                 }
                 match runs.last_mut() {
@@ -202,10 +205,10 @@ impl Planner<'_> {
     /// old content might be read correctly again: its checksum would match, but it would lack the change that
     /// was left out. The block must not be shared with other objects.
     fn spoil(&mut self, nid: u64, block: u64, slot: Slot, found: u32) -> Result<(), PlanError> {
-        let next = slot.crc.wrapping_add(1);
+        let next = self.state.located(slot)?.crc.wrapping_add(1);
         let crc = if next == found { next.wrapping_add(1) } else { next };
         if !self.is_last_write {
-            self.set_slot(nid, block, Slot { crc, shared: false, ..slot })?;
+            self.set_slot(nid, block, Slot { crc: crc.into(), shared: false, ..slot })?;
         }
         self.push(Mutation::Map { nid, block, unit: slot.unit, crcs: Sums::from([crc]), payload: None });
         Ok(())
@@ -219,7 +222,7 @@ impl Planner<'_> {
         let crc = !crc32fast::hash(&zeros);
         self.plan.direct.push((unit, zeros));
         if !self.is_last_write {
-            self.set_slot(nid, block, Slot { unit, crc, shared: false })?;
+            self.set_slot(nid, block, Slot { unit, crc: crc.into(), shared: false })?;
         }
         self.push(Mutation::Map { nid, block, unit, crcs: Sums::from([crc]), payload: None });
         Ok(())
@@ -231,12 +234,13 @@ impl Planner<'_> {
         if let Some(data) = self.blocks.get(&slot.unit) {
             return Ok(data.clone());
         }
+        let crc = self.state.located(slot)?.crc;
         let checked = if slot.is_hole() { None } else { self.state.checked.merge(slot.unit) };
-        if let Some(data) = checked.filter(|data| crc32fast::hash(data) == slot.crc) {
+        if let Some(data) = checked.filter(|data| crc32fast::hash(data) == crc) {
             return Ok(data);
         }
         let cached = if slot.is_hole() { None } else { self.state.read_cache.get(slot.unit) };
-        if let Some(data) = cached.filter(|data| crc32fast::hash(data) == slot.crc) {
+        if let Some(data) = cached.filter(|data| crc32fast::hash(data) == crc) {
             return Ok(Bytes::copy_from_slice(data));
         }
         let read = self.state.read_block(slot, || (object.to_string().into(), block * BLOCK_BYTES));
@@ -320,7 +324,7 @@ impl Planner<'_> {
             // twice.
             for step in 0..if self.is_last_write { 0 } else { count } {
                 let (block, unit) = (block + step as u64, unit + step as u64);
-                self.set_slot(nid, block, Slot { unit, crc: crcs[at + step], shared: false })?;
+                self.set_slot(nid, block, Slot { unit, crc: crcs[at + step].into(), shared: false })?;
                 self.blocks.insert(unit, span.slice(step * BLOCK..(step + 1) * BLOCK));
             }
             let payload = if direct || (self.is_bulk && unit != old.unit) {

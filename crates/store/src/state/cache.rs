@@ -1,11 +1,13 @@
-//! Cache of index entries. Entries changed since the last checkpoint are pinned; others are kept as far as
-//! they fit.
+//! Cache of index entries. Entries whose value is not in their table are pinned; others are kept as far as they fit.
 
+mod deltas;
+
+use super::delta_list::DeltaList;
 use slab::Slab;
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 /// Number of entries examined to make room for a new one. It is large, so that the cache returns to its bound
@@ -14,6 +16,11 @@ const LOOKS: usize = 64;
 /// Number of latest uses whose entries stay even if pinned ones fill the cache. What a transaction has looked up must
 /// still be there when it is applied.
 const RECENT: u64 = 16;
+/// With fewer, more keys would share a hint.
+const HINTS_PER_ENTRY: usize = 6;
+
+/// Entries for their table, in order.
+type Changed<K, V> = Vec<(K, Option<Arc<V>>)>;
 
 /// Entries by key. A value of `None` means that the index has no such entry, or will have none.
 #[derive(Debug)]
@@ -23,14 +30,21 @@ pub struct Cache<K, V> {
     places: BTreeMap<K, usize>,
     /// Where [`Self::guess`] has found a key, by its hash. A wrong hint only costs a search.
     hints: Vec<u32>,
-    /// Keys changed since the last batch was taken.
-    dirty: BTreeSet<K>,
-    /// Keys in the batch that is being committed.
-    committing: Vec<K>,
+    /// Places of the entries changed since the last batch was taken.
+    changed: Vec<usize>,
+    /// Places of those that the batch that is being committed writes to the table.
+    committing: Vec<usize>,
+    /// Keys that may have been created or removed since the last commit, with the generation of that.
+    unlisted: BTreeMap<K, u64>,
+    /// Places of the entries whose value the index has only as a delta.
+    unfolded: BTreeMap<K, usize>,
+    /// Key from which folding continues.
+    fold_hand: Option<K>,
+    list: DeltaList,
     /// Estimates the memory of an entry, in bytes.
     cost: fn(&K, Option<&V>) -> usize,
     bytes: usize,
-    bound_bytes: usize,
+    pub bound_bytes: usize,
     /// Key after which the search for entries to evict continues.
     hand: Option<K>,
     /// Number of uses so far, without immediate repetitions.
@@ -41,8 +55,12 @@ pub struct Cache<K, V> {
 struct Entry<K, V> {
     key: K,
     value: Option<Arc<V>>,
-    /// Generation of the last change; 0 if the index has this value.
+    /// Generation of the last change; 0 if the table has this value.
     generation: u64,
+    /// Segment with its newest delta, unless that is folded; else 0.
+    segment: u64,
+    /// Whether the table is known to have the key, after all batches that were taken.
+    is_in_table: bool,
     referenced: bool,
     /// [`Cache::uses`] after its last use.
     used_at: u64,
@@ -62,8 +80,12 @@ impl<K: Ord + Clone, V> Cache<K, V> {
             entries: Slab::new(),
             places: BTreeMap::new(),
             hints: Vec::new(),
-            dirty: BTreeSet::new(),
+            changed: Vec::new(),
             committing: Vec::new(),
+            unlisted: BTreeMap::new(),
+            unfolded: BTreeMap::new(),
+            fold_hand: None,
+            list: DeltaList::default(),
             cost,
             bytes: 0,
             bound_bytes,
@@ -106,8 +128,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         is_key: impl FnOnce(&K) -> bool,
         search: impl FnOnce(&BTreeMap<K, usize>) -> Option<&usize>,
     ) -> Option<(usize, &K, &Arc<V>)> {
-        if self.hints.len() <= 8 * self.entries.len() {
-            self.hints = vec![0; (8 * self.entries.len() + 1).next_power_of_two()];
+        if self.hints.len() <= HINTS_PER_ENTRY * self.entries.len() {
+            self.hints = vec![0; (HINTS_PER_ENTRY * self.entries.len() + 1).next_power_of_two()];
         }
         let at = (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize & (self.hints.len() - 1);
         let hint = &mut self.hints[at];
@@ -149,7 +171,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         self.uses += 1;
         (entry.referenced, entry.used_at) = (true, self.uses);
         if mem::replace(&mut entry.generation, generation) != generation {
-            self.dirty.insert(entry.key.clone());
+            self.changed.push(place);
         }
         Some(result)
     }
@@ -160,78 +182,98 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         self.insert(key, value, generation)
     }
 
+    /// A `generation` of 0 is for a value from the table.
     fn insert(&mut self, key: K, value: Option<Arc<V>>, generation: u64) -> Option<bool> {
         self.bytes += (self.cost)(&key, value.as_deref());
         self.uses += 1;
-        let new = Entry { key: key.clone(), value, generation, referenced: true, used_at: self.uses };
-        match self.places.get(&key).map(|place| &mut self.entries[*place]) {
-            Some(entry) => {
-                let old = mem::replace(entry, new);
-                self.bytes -= (self.cost)(&key, old.value.as_deref());
-                if generation != old.generation {
-                    self.dirty.insert(key);
-                }
-                Some(old.value.is_some())
-            }
-            None => {
-                if generation != 0 {
-                    self.dirty.insert(key.clone());
-                }
-                self.places.insert(key, self.entries.insert(new));
-                None
-            }
+        let known = self.places.get(&key).copied();
+        let place = known.unwrap_or_else(|| {
+            let is_in_table = generation == 0 && value.is_some();
+            let (value, referenced, used_at) = (None, true, 0);
+            let new = Entry {
+                key: key.clone(),
+                value,
+                generation: 0,
+                segment: 0,
+                is_in_table,
+                referenced,
+                used_at,
+            };
+            let place = self.entries.insert(new);
+            self.places.insert(key.clone(), place);
+            place
+        });
+        let entry = &mut self.entries[place];
+        let is_update = entry.is_in_table && value.is_some();
+        let old = mem::replace(&mut entry.value, value);
+        (entry.referenced, entry.used_at) = (true, self.uses);
+        if mem::replace(&mut entry.generation, generation) != generation {
+            self.changed.push(place);
         }
+        if known.is_some() {
+            self.bytes -= (self.cost)(&key, old.as_deref());
+        }
+        if generation != 0 && !is_update {
+            self.unlisted.insert(key, generation);
+        }
+        known.map(|_| old.is_some())
     }
 
-    /// Returns the changed entries, which count as being committed from now on.
-    pub fn take_dirty(&mut self) -> Vec<(K, Option<Arc<V>>)> {
-        let dirty = mem::take(&mut self.dirty);
-        self.committing.extend(dirty.iter().cloned());
-        dirty.into_iter().map(|key| (key.clone(), self.entries[self.places[&key]].value.clone())).collect()
+    /// Returns the changed entries in order, which count as being committed from now on.
+    pub fn take_dirty(&mut self) -> Changed<K, V> {
+        self.committing = mem::take(&mut self.changed);
+        self.begin_commit()
+    }
+
+    fn begin_commit(&mut self) -> Changed<K, V> {
+        let mut entries = Vec::with_capacity(self.committing.len());
+        for place in &self.committing {
+            let entry = &mut self.entries[*place];
+            entry.is_in_table = entry.value.is_some();
+            entries.push((entry.key.clone(), entry.value.clone()));
+        }
+        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        entries
     }
 
     /// Marks entries as clean after a commit, unless they were changed after `generation`.
     pub fn committed(&mut self, generation: u64) {
         let looks = LOOKS + 2 * self.committing.len();
-        for key in mem::take(&mut self.committing) {
-            if let Some(entry) = self
-                .places
-                .get(&key)
-                .map(|place| &mut self.entries[*place])
-                .filter(|entry| entry.generation <= generation)
-            {
+        for place in mem::take(&mut self.committing) {
+            let entry = &mut self.entries[place];
+            if entry.generation <= generation {
                 entry.generation = 0;
             }
         }
+        self.unlisted.retain(|_, changed| *changed > generation);
         self.shrink(looks);
     }
 
     /// Number of entries changed since the last batch was taken.
     pub fn dirty_len(&self) -> usize {
-        self.dirty.len()
+        self.changed.len()
     }
 
-    /// Entries whose current value is not in the index, in order.
-    pub fn pinned(&self, from: Bound<&K>) -> impl Iterator<Item = (&K, Option<&Arc<V>>)> {
-        let range = self
-            .places
-            .range((from.cloned(), Bound::Unbounded))
-            .map(|(key, place)| (key, &self.entries[*place]));
-        range.filter(|(_, entry)| entry.generation != 0).map(|(key, entry)| (key, entry.value.as_ref()))
+    pub fn changed_keys(&self) -> Vec<K> {
+        self.changed.iter().map(|place| self.entries[*place].key.clone()).collect()
     }
 
-    /// As [`Self::pinned`], up to before `end`, from the last to the first.
-    pub fn pinned_back(&self, from: &K, end: &K) -> impl Iterator<Item = (&K, Option<&Arc<V>>)> {
-        let range = self.places.range(from..end).rev().map(|(key, place)| (key, &self.entries[*place]));
-        range.filter(|(_, entry)| entry.generation != 0).map(|(key, entry)| (key, entry.value.as_ref()))
+    /// Keys for which a listing of the table may be wrong, in order, each with whether it has a value.
+    pub fn unlisted(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, bool)> {
+        self.unlisted.range(keys).map(|(key, _)| (key, self.peek(key).is_some_and(|value| value.is_some())))
     }
 
-    /// Whether the index lacks the current value of a key.
-    pub fn is_pinned(&self, key: &[u8]) -> bool
+    /// Whether [`Self::unlisted`] has a key.
+    pub fn is_unlisted(&self, key: &[u8]) -> bool
     where
         K: Borrow<[u8]>,
     {
-        self.places.get(key).is_some_and(|place| self.entries[*place].generation != 0)
+        self.unlisted.contains_key(key)
+    }
+
+    /// The value if it is cached. This does not count as a use.
+    pub fn peek(&self, key: &K) -> Option<Option<&V>> {
+        Some(self.entries[*self.places.get(key)?].value.as_deref())
     }
 
     /// Estimated memory of all entries, in bytes.
@@ -306,10 +348,7 @@ mod tests {
         for key in 200..300 {
             cache.get(&key, load(key)).unwrap();
         }
-        assert_eq!(
-            cache.pinned(Bound::Unbounded).map(|(key, value)| (*key, value.cloned())).collect::<Vec<_>>(),
-            [(3, None)]
-        );
+        assert_eq!(cache.unlisted(..).collect::<Vec<_>>(), [(&3, false)]);
         assert!(cache.bytes() <= 30);
         assert_eq!(cache.take_dirty(), [(3, None)]);
     }

@@ -21,6 +21,7 @@ pub(super) const RUN_BYTES: u64 = 20;
 impl State {
     /// A family that a shard refers to.
     pub fn family(&mut self, number: u64) -> Result<Arc<Family>, StoreError> {
+        self.divide_memory();
         let snapshot = &self.snapshot;
         self.families.get(&number, || snapshot.family(number))?.ok_or_else(|| damaged_family(number))
     }
@@ -33,6 +34,11 @@ impl State {
     }
 
     pub(super) fn put_family(&mut self, number: u64, mut family: Family) {
+        if self.has_extents {
+            for block in &mut family.blocks {
+                self.take_over(block.unit, std::mem::take(&mut block.crc));
+            }
+        }
         let (blocks, dirty) = (family.blocks.len(), self.families.dirty_len());
         family.blocks.shrink_to(blocks + blocks / 8);
         self.families.put(number, (blocks > 0).then(|| Arc::new(family)), self.generation);
@@ -43,7 +49,7 @@ impl State {
 
     /// The place of a shard in its family, if it has one.
     pub fn member(&mut self, key: ShardKey) -> Result<Option<Member>, StoreError> {
-        Ok(if let Some(Stored::Member(member)) = self.stored(key)? { Some(member) } else { None })
+        Ok(if let Some(Stored::Member(member)) = self.stored(key)?.as_deref() { Some(*member) } else { None })
     }
 
     fn put_member(&mut self, key: ShardKey, member: Member) {
@@ -64,6 +70,7 @@ impl State {
         let snapshot = &self.snapshot;
         let member = match self.shards.take(&key, || snapshot.shard(key))?.map(Arc::unwrap_or_clone) {
             None => return Ok(None),
+            Some(Stored::Extents(extents)) => return Ok(Some(Arc::new(extents.shard()))),
             Some(Stored::Whole(shard)) => return Ok(Some(shard)),
             Some(Stored::Member(member)) => member,
         };

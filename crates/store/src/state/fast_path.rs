@@ -9,7 +9,7 @@ use crate::format::values::Slot;
 use crate::index::Stored;
 use crate::limits::{BLOCK_BYTES, JOURNAL_ENTRY_BYTES_MAX, OBJECT_BYTES_MAX};
 use crate::size::{fast_write_bytes, is_direct, record_bytes};
-
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 impl State {
@@ -23,6 +23,7 @@ impl State {
             && self.span(*pg).admits(*pg, object.hash);
         let (place, key, head) = self.cached_head(*pg, object).filter(|_| is_valid)?;
         let values = head.xattrs.places_for(xattrs.each_ref().map(|(name, value)| (*name, value.len())))?;
+        let written = head.size.min(*offset)..offset + data.len() as u64;
         let (places, bytes, key, nid) =
             ((place, values), fast_write_bytes(key, head, journal), key.clone(), head.nid);
         let mut plan = match self.plan_overwrite(nid, write, record_bytes_max) {
@@ -38,6 +39,7 @@ impl State {
             return None;
         }
         plan.keys.push(key);
+        plan.written = Some(written);
         Some(plan)
     }
 
@@ -48,11 +50,7 @@ impl State {
         if !is_whole || is_direct(len, 0, record_bytes_max) {
             return None;
         }
-        let (number, first) = shard_of(block);
-        let Stored::Whole(shard) = self.shards.shard((nid, number))?.1 else { return None };
-        let slots = shard.slots.get(first..first + crcs.len())?;
-        let unit = slots.first()?.unit;
-        is_own_run(slots, unit).then(|| {
+        self.own_run(nid, block, crcs.len()).map(|(unit, _)| {
             let mut mutations = std::mem::take(&mut self.spare_mutations);
             mutations.push(Mutation::Map {
                 nid,
@@ -65,8 +63,29 @@ impl State {
         })
     }
 
-    /// Sets the checksums of blocks if that is all that a mutation changes in their shard. Returns whether it was.
+    /// The first unit of cached blocks that are adjacent and not shared, and whether their entry has their checksums.
+    #[inline]
+    fn own_run(&mut self, nid: u64, block: u64, count: usize) -> Option<(u64, bool)> {
+        let (number, first) = shard_of(block);
+        let slots: SmallVec<Slot, 4> = match &**self.shards.shard((nid, number))?.1 {
+            Stored::Extents(extents) => return Some((extents.own_run(first..first + count)?, false)),
+            Stored::Whole(shard) => shard.slots.get(first..first + count)?.into(),
+            Stored::Member(member) => {
+                let family = self.families.find(&member.family)?.1?;
+                let slot = |place| Some(family.block(*member, place)?.slot());
+                (first..first + count).map(slot).collect::<Option<_>>()?
+            }
+        };
+        let Slot { unit, crc, .. } = *slots.first()?;
+        is_own_run(&slots, unit).then_some((unit, crc.get().is_some()))
+    }
+
+    /// Handles a mutation that changes only the checksums of blocks, as far as their shard has these. Returns whether
+    /// it was one.
     pub(super) fn overwrite(&mut self, nid: u64, block: u64, unit: u64, crcs: &[u32]) -> bool {
+        if self.has_extents {
+            return self.own_run(nid, block, crcs.len()) == Some((unit, false));
+        }
         let (number, first) = shard_of(block);
         let Some((place, _)) = self.shards.shard((nid, number)) else { return false };
         let edited = self.shards.edit(place, self.generation, |_, stored| {
@@ -75,9 +94,8 @@ impl State {
             let shard = Arc::get_mut(shard).filter(|shard| shard.common.is_none())?;
             let slots = shard.slots.get_mut(first..first + crcs.len())?;
             is_own_run(slots, unit)
-                .then(|| slots.iter_mut().zip(crcs).for_each(|(slot, crc)| slot.crc = *crc))
+                .then(|| slots.iter_mut().zip(crcs).for_each(|(slot, crc)| slot.crc = (*crc).into()))
         });
-
         edited.is_some()
     }
 

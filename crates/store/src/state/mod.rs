@@ -6,12 +6,16 @@ mod apply;
 mod blocks;
 mod cache;
 mod checked;
+mod checksums;
 mod common;
+mod conversion;
+mod delta_list;
 mod evicted;
 mod family;
 mod fast_path;
 mod frames;
 mod journal;
+mod locate;
 pub mod pending;
 mod plan;
 mod prefetch;
@@ -23,6 +27,7 @@ mod walk;
 
 pub use apply::{Freed, Misfit};
 pub use journal::JournalEntries;
+pub use locate::Located;
 pub use plan::{Plan, PlanError, RESERVE_BLOCKS};
 pub use read_cache::ReadCache;
 pub use relocate::Copying;
@@ -31,18 +36,18 @@ use crate::alloc::{Allocator, Run};
 use crate::device::BlockingDevice;
 use crate::device::fetch::Fetching;
 use crate::engine::OpenOptions;
-use crate::error::{ReadError, StoreError};
+use crate::error::StoreError;
 use crate::format::family::{Block, Family};
+use crate::format::features::Features;
 use crate::format::span::Span;
 use crate::format::superblock::Superblock;
-use crate::format::values::{Checkpoint, Head, Shard, ShardKey, Slot};
+use crate::format::values::{Checkpoint, Head, Shard, ShardKey};
 use crate::index::{Batch, Index, Snapshot, Space, Stored};
 use crate::limits::{BLOCK_BYTES, NUMBER_MAX, SHARD_BLOCKS};
 use bytes::Bytes;
 use cache::Cache;
 use cairn_types::PgId;
 use pending::Pending;
-use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::mem;
@@ -55,8 +60,14 @@ pub type OmapEntries = BTreeMap<(u64, Bytes), Option<Bytes>>;
 /// Reference counts are small and close together, so that several cost a checkpoint as much as one other entry.
 const REFS_PER_ENTRY: usize = 16;
 
+/// Changed checksums that count as one entry. They stay in memory until a checkpoint, up to 12 MiB of them.
+const CHECKSUMS_PER_ENTRY: usize = 64;
+
 /// Number of committed omap entries that are freed for each new one.
 const SPENT_STEP: usize = 4;
+
+/// Generation of the deltas that the index has at the start.
+const LOADED: u64 = 1;
 
 /// Most damaged units that are remembered.
 const DAMAGED_MAX: usize = 1 << 16;
@@ -82,6 +93,14 @@ pub struct State {
     heads: Cache<Bytes, Head>,
     shards: Cache<ShardKey, Stored>,
     families: Cache<u64, Family>,
+    checksums: checksums::Checksums,
+    /// Memory for these four, in bytes.
+    cache_bytes: usize,
+    /// Whether the store has the forms of level 4.
+    has_extents: bool,
+    pub converted: conversion::Converted,
+    /// Whether batches write all entries to their tables, and leave no deltas.
+    pub folds_all: bool,
     next_family: u64,
     /// Number of blocks in the families that changed since the last batch was taken.
     dirty_family_blocks: usize,
@@ -138,7 +157,7 @@ pub struct State {
     /// Upper bound of the bytes added since the last batch was taken.
     added_bytes: u64,
     committing_bytes: u64,
-    /// Generation of the current changes. It starts at 1 and grows with every batch taken.
+    /// Generation of the current changes. It grows with every batch taken.
     generation: u64,
 }
 
@@ -167,6 +186,11 @@ impl State {
             log_offset: superblock.log_offset,
             sector_bytes: superblock.log_unit_bytes.into(),
             span_changes: Vec::new(),
+            checksums: checksums::Checksums::load(&index)?,
+            cache_bytes,
+            has_extents: superblock.features.incompat & Features::LEVEL_4 != 0,
+            converted: conversion::Converted::default(),
+            folds_all: false,
             index,
             device,
             collections,
@@ -176,9 +200,13 @@ impl State {
                 key.len() + size_of::<Head>() + 224 + parts
             }),
             shards: Cache::new(cache_bytes / 8 * 3, |_, shard: Option<&Stored>| {
-                128 + if matches!(shard, Some(Stored::Whole(_))) { size_of::<Shard>() } else { 0 }
+                176 + match shard {
+                    Some(Stored::Extents(extents)) => extents.heap_bytes(),
+                    Some(Stored::Whole(_)) => size_of::<Shard>(),
+                    _ => 0,
+                }
             }),
-            families: Cache::new(cache_bytes / 8 * 3, |_, family: Option<&Family>| {
+            families: Cache::new(cache_bytes / 4, |_, family: Option<&Family>| {
                 128 + family.map_or(0, |family| family.blocks.capacity() * size_of::<Block>())
             }),
             dirty_family_blocks: 0,
@@ -209,8 +237,10 @@ impl State {
             index_bytes: checkpoint.index_bytes,
             added_bytes: 0,
             committing_bytes: 0,
-            generation: 1,
+            generation: LOADED + 1,
         };
+        state.heads.load(&state.index, LOADED)?;
+        state.shards.load(&state.index, LOADED)?;
         state.load_journals()?;
         Ok((state, checkpoint))
     }
@@ -257,46 +287,6 @@ impl State {
         Ok((key, head))
     }
 
-    /// The stored form of a shard; `None` if the object has no blocks there.
-    pub fn stored(&mut self, key: ShardKey) -> Result<Option<Stored>, StoreError> {
-        let snapshot = &self.snapshot;
-        Ok(self.shards.get(&key, || snapshot.shard(key))?.as_deref().cloned())
-    }
-
-    /// A shard of an object; `None` if the object has no blocks there.
-    pub fn shard(&mut self, nid: u64, number: u32) -> Result<Option<Arc<Shard>>, StoreError> {
-        Ok(match self.stored((nid, number))? {
-            None => None,
-            Some(Stored::Whole(shard)) => Some(shard),
-            Some(Stored::Member(member)) => Some(Arc::new(self.family(member.family)?.shard(member))),
-        })
-    }
-
-    /// Location of an object's block.
-    pub fn slot(&mut self, nid: u64, block: u64) -> Result<Slot, StoreError> {
-        Ok(self.slots(nid, block..block + 1)?[0])
-    }
-
-    /// Locations of an object's blocks.
-    pub fn slots(&mut self, nid: u64, blocks: Range<u64>) -> Result<SmallVec<Slot, 4>, StoreError> {
-        let mut slots = SmallVec::new();
-        for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
-            match self.stored((nid, number))? {
-                None => slots.extend(places.map(|_| Slot::HOLE)),
-                Some(Stored::Whole(shard)) => slots.extend_from_slice_copy(&shard.slots[places]),
-                Some(Stored::Member(member)) => {
-                    let family = self.family(member.family)?;
-                    slots.extend(
-                        places.map(|place| {
-                            family.block(member, place).map_or(Slot::HOLE, |block| block.slot())
-                        }),
-                    );
-                }
-            }
-        }
-        Ok(slots)
-    }
-
     /// An object's place in the cache, its key and its head, if it exists and needs no lookup in the index.
     pub fn cached_head(
         &mut self,
@@ -309,25 +299,6 @@ impl State {
             |key| crate::key::is_key_of(key, pg, object),
             |places| places.get(&crate::key::object_key_buf(pg, object)[..]),
         )
-    }
-
-    /// As [`Self::slots`], if all shards exist and need no lookup in the index.
-    pub fn cached_slots(&mut self, nid: u64, blocks: Range<u64>) -> Option<SmallVec<Slot, 4>> {
-        let mut slots = SmallVec::new();
-        for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
-            match self.shards.shard((nid, number))?.1 {
-                Stored::Whole(shard) => shard.slots[places].iter().for_each(|slot| slots.push(*slot)),
-                Stored::Member(member) => {
-                    let family = self.families.find(&member.family)?.1?;
-                    slots.extend(
-                        places.map(|place| {
-                            family.block(*member, place).map_or(Slot::HOLE, |block| block.slot())
-                        }),
-                    );
-                }
-            }
-        }
-        Some(slots)
     }
 
     /// Reference count of a unit that may be shared.
@@ -444,25 +415,26 @@ impl State {
     ) -> Result<Vec<Bytes>, StoreError> {
         let mut found: Vec<Bytes> = Vec::new();
         let owned = from.map(Bytes::copy_from_slice);
-        let mut overlay = self.heads.pinned(owned.as_ref()).take_while(|(key, _)| is_within(key)).peekable();
+        let mut overlay =
+            self.heads.unlisted((owned, Bound::Unbounded)).take_while(|(key, _)| is_within(key)).peekable();
         self.snapshot.each_head(from, |key| {
             if !is_within(key) {
                 return false;
             }
-            while let Some((own, head)) = overlay.next_if(|(own, _)| &own[..] < key) {
-                found.extend(head.map(|_| own.clone()));
+            while let Some((own, exists)) = overlay.next_if(|(own, _)| &own[..] < key) {
+                found.extend(exists.then(|| own.clone()));
             }
             match overlay.next_if(|(own, _)| &own[..] == key) {
-                Some((own, head)) => found.extend(head.map(|_| own.clone())),
+                Some((own, exists)) => found.extend(exists.then(|| own.clone())),
                 None => found.push(Bytes::copy_from_slice(key)),
             }
             found.len() < limit
         })?;
-        for (own, head) in overlay {
+        for (own, exists) in overlay {
             if found.len() >= limit {
                 break;
             }
-            found.extend(head.map(|_| own.clone()));
+            found.extend(exists.then(|| own.clone()));
         }
         found.truncate(limit);
         Ok(found)
@@ -475,51 +447,16 @@ impl State {
         end: &Bytes,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Option<Bytes>, StoreError> {
-        let mut changed = self.heads.pinned_back(first, end);
-        let changed =
-            changed.find(|(key, head)| head.is_some() && is_wanted(key)).map(|(key, _)| key.clone());
+        let mut changed = self.heads.unlisted(first.clone()..end.clone()).rev();
+        let changed = changed.find(|(key, exists)| *exists && is_wanted(key)).map(|(key, _)| key.clone());
         let mut stored = None;
         self.snapshot.each_head_back(first, end, |key| {
-            if is_wanted(key) && !self.heads.is_pinned(key) {
+            if is_wanted(key) && !self.heads.is_unlisted(key) {
                 stored = Some(Bytes::copy_from_slice(key));
             }
             stored.is_none()
         })?;
         Ok(changed.max(stored))
-    }
-
-    /// Reads and verifies a block, from memory or from the device. `what` provides the object's
-    /// name and the byte offset for errors.
-    pub fn read_block(&self, slot: Slot, what: impl FnOnce() -> (Box<str>, u64)) -> Result<Bytes, ReadError> {
-        if slot.is_hole() {
-            return Ok(Bytes::from_static(&[0; BLOCK_BYTES as usize]));
-        }
-        if let Some(data) = self.pending.get(slot.unit) {
-            return Ok(Bytes::copy_from_slice(data));
-        }
-        if let Some((first, data)) = self.arriving.range(..=slot.unit).next_back() {
-            let at = ((slot.unit - first) * BLOCK_BYTES) as usize;
-            if at < data.len() {
-                return Ok(data.slice(at..at + BLOCK_BYTES as usize));
-            }
-        }
-        let (device_offset, content_at) = (slot.unit * BLOCK_BYTES, self.content_offset(slot.unit));
-        let (start, len) = self.sectors(content_at, BLOCK_BYTES as usize);
-        let (mut sectors, skew) = (vec![0; len], (content_at - start) as usize);
-        let content = skew..skew + BLOCK_BYTES as usize;
-        let read =
-            self.device.read(start, &mut sectors, |data| crc32fast::hash(&data[content.clone()]) == slot.crc);
-        if let Err(source) = read.map_err(StoreError::from)? {
-            let (object, offset) = what();
-            return Err(ReadError::Device { object, offset, device_offset, source: Arc::new(source) });
-        }
-        let block = Bytes::from(sectors).slice(content);
-        let found = crc32fast::hash(&block);
-        if found != slot.crc {
-            let (object, offset) = what();
-            return Err(ReadError::Corrupt { object, offset, device_offset, expected: slot.crc, found });
-        }
-        Ok(block)
     }
 
     /// Remembers a unit that could not be read.
@@ -533,12 +470,23 @@ impl State {
     /// Number of index entries changed since the last batch.
     pub fn dirty_entries(&self) -> usize {
         let others = self.omap.len() + self.journal_changes + self.refs_dirty / REFS_PER_ENTRY;
-        self.heads.dirty_len() + self.shards.dirty_len() + self.dirty_family_blocks / SHARD_BLOCKS + others
+        let shards = self.shards.dirty_len().max(self.checksums.changes() / CHECKSUMS_PER_ENTRY);
+        self.heads.dirty_len() + shards + self.dirty_family_blocks / SHARD_BLOCKS + others
     }
 
     /// Memory of cached index entries, in bytes.
     pub fn cached_bytes(&self) -> usize {
-        self.heads.bytes() + self.shards.bytes() + self.families.bytes()
+        let checksums = self.checksums.cached_bytes() + self.checksums.unfolded_bytes();
+        self.heads.bytes() + self.shards.bytes() + self.families.bytes() + checksums
+    }
+
+    /// Gives families and pages of checksums the memory that the other entries leave, and returns the bound for the
+    /// pages. They come last, because a read fetches its page beside its data.
+    fn divide_memory(&mut self) -> usize {
+        let others = self.heads.bytes() + self.shards.bytes() + self.checksums.unfolded_bytes();
+        let left = self.cache_bytes.saturating_sub(others).max(self.cache_bytes / 4);
+        self.families.bound_bytes = left - self.checksums.cached_bytes().min(left / 4);
+        left - self.families.bytes().min(left / 4 * 3)
     }
 
     /// Takes everything changed since the last batch as a new batch. After it, the log continues with
@@ -552,12 +500,21 @@ impl State {
         let journals = self.take_journals();
         let refs = self.refs.iter().filter(|(_, (_, changed))| *changed == current);
         let (common_shards, shard_refs) = self.common.take_changes(current);
+        let aim_bytes = self.delta_aim_bytes();
+        let (head_deltas, heads) = self.heads.take_changes(aim_bytes);
+        // A delta would leave the shard in its old table.
+        let (shard_deltas, shards) =
+            self.shards.take_changes(if self.is_converting() { 0 } else { aim_bytes });
+        let (checksum_deltas, checksums) = self.checksums.take_changes(aim_bytes, self.cache_bytes / 8);
         let batch = Batch {
+            has_extents: self.has_extents,
+            checksums,
+            deltas: [head_deltas, shard_deltas, checksum_deltas],
             collections: mem::take(&mut self.collection_changes),
             spans: mem::take(&mut self.span_changes),
             evicted: self.pending.take_evicted_changes(),
-            heads: self.heads.take_dirty(),
-            shards: self.shards.take_dirty(),
+            heads,
+            shards,
             families: self.families.take_dirty(),
             common_shards,
             shard_refs,
@@ -584,6 +541,10 @@ impl State {
     pub fn committed(&mut self, index_bytes: u64) -> Result<(), StoreError> {
         self.snapshot = self.index.snapshot()?;
         let generation = self.generation - 1;
+        self.checksums.committed();
+        self.converted = conversion::Converted::default();
+        let bound_bytes = self.divide_memory();
+        self.checksums.evict(bound_bytes);
         self.heads.committed(generation);
         self.shards.committed(generation);
         self.families.committed(generation);
@@ -614,15 +575,6 @@ impl State {
 
     pub fn index(&self) -> &Arc<Index> {
         &self.index
-    }
-}
-
-impl Cache<ShardKey, Stored> {
-    #[inline]
-    fn shard(&mut self, key: ShardKey) -> Option<(usize, &Stored)> {
-        let (place, _, shard) =
-            self.guess(key.0 << 12 | u64::from(key.1), |own| *own == key, |places| places.get(&key))?;
-        Some((place, shard))
     }
 }
 

@@ -55,6 +55,8 @@ pub struct Plan {
     pub direct: Vec<(u64, Bytes)>,
     /// Keys of the objects that it refers to. A key may appear more than once.
     pub keys: SmallVec<Bytes, 2>,
+    /// If it is one write to an existing object: the bytes for which a read gets another result.
+    pub written: Option<Range<u64>>,
     /// Upper bound of the bytes that the mutations take in a record, with their payload.
     pub record_bytes: usize,
     /// Payload in the record, in bytes.
@@ -193,6 +195,12 @@ impl State {
 
 impl<'a> Planner<'a> {
     fn run(&mut self, transaction: &'a Transaction) -> Result<(), PlanError> {
+        if let Some((pg, object, offset, len)) = only_write(transaction)
+            && self.has_collection(pg)
+            && let (_, Some(head)) = self.find(pg, object)?
+        {
+            self.plan.written = Some(offset.min(head.size)..offset.saturating_add(len));
+        }
         transaction.ops.iter().try_for_each(|op| self.op(op))?;
         let record_bytes = record_bytes(&self.plan.mutations);
         self.plan.record_bytes = record_bytes;
@@ -494,6 +502,7 @@ impl<'a> Planner<'a> {
         if let Some(head) = head {
             return Ok((key, head));
         }
+        self.plan.written = None;
         let head = Arc::new(Head { nid: self.new_nid(), ..Head::default() });
         self.put_shared_head(key.clone(), head.clone());
         Ok((key, head))
@@ -665,6 +674,28 @@ fn only_frees(transaction: &Transaction) -> bool {
         _ => false,
     };
     (frees && transaction.payload_bytes() <= NOTE_BYTES_MAX) || transaction.ops.iter().all(only_keys)
+}
+
+/// The collection, object, offset and length of a transaction's write, if it changes no other data of any object.
+fn only_write(transaction: &Transaction) -> Option<(PgId, &ObjectKey, u64, u64)> {
+    let mut found = None;
+    for op in &transaction.ops {
+        let (pg, object, edits) = match op {
+            Op::Object(pg, object, edits) => (pg, object, edits),
+            Op::Journal(..) => continue,
+            _ => return None,
+        };
+        for edit in edits {
+            match edit {
+                Edit::Write { offset, data, .. } if found.is_none() => {
+                    found = Some((*pg, object, *offset, data.len() as u64));
+                }
+                Edit::Touch | Edit::SetXattrs(_) | Edit::OmapSet(_) | Edit::OmapRemove(_) => {}
+                _ => return None,
+            }
+        }
+    }
+    found
 }
 
 /// Whether an edit reads, writes or frees blocks.

@@ -69,10 +69,13 @@ impl State {
             let refs = |state: &State, slot: Slot| {
                 if slot.shared { state.refs(slot.unit).map(drop) } else { Ok(()) }
             };
-            match self.stored((nid, number))? {
-                None => {}
+            match self.stored((nid, number))?.as_deref() {
+                Some(Stored::Extents(extents)) if extents.has_shared() => {
+                    places.into_iter().try_for_each(|place| refs(self, extents.slot(place)))?;
+                }
+                None | Some(Stored::Extents(_)) => {}
                 Some(Stored::Whole(shard)) => {
-                    let changing = match self.is_common(&shard)? {
+                    let changing = match self.is_common(shard)? {
                         true if places.len() == shard.slots.len() => &[],
                         true => &shard.slots[..],
                         false => &shard.slots[places],
@@ -81,7 +84,7 @@ impl State {
                 }
                 Some(Stored::Member(member)) => {
                     let family = self.family(member.family)?;
-                    let own = family.blocks_of(member).filter(|block| !block.is_joint());
+                    let own = family.blocks_of(*member).filter(|block| !block.is_joint());
                     let mut changing = own.filter(|block| places.contains(&block.place.into()));
                     changing.try_for_each(|block| refs(self, block.reference()))?;
                 }

@@ -1,7 +1,7 @@
 //! Moves blocks to other places on the device. No content changes.
 
 use super::family::RUN_BYTES;
-use super::{Misfit, State, shards_of};
+use super::{Located, Misfit, State, shards_of};
 use crate::error::StoreError;
 use crate::format::values::Slot;
 use crate::index::Stored;
@@ -24,13 +24,14 @@ impl State {
     /// Whether all references to these blocks can be found, because they are in the object's shards or families.
     pub fn can_move(&mut self, nid: u64, blocks: &Range<u64>) -> Result<bool, StoreError> {
         for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
-            let references: Vec<Slot> = match self.stored((nid, number))? {
+            let references: Vec<Slot> = match self.stored((nid, number))?.as_deref() {
                 None => continue,
-                Some(Stored::Whole(shard)) if self.is_common(&shard)? => return Ok(false),
+                Some(Stored::Extents(extents)) => places.map(|place| extents.slot(place)).collect(),
+                Some(Stored::Whole(shard)) if self.is_common(shard)? => return Ok(false),
                 Some(Stored::Whole(shard)) => shard.slots[places].to_vec(),
                 Some(Stored::Member(member)) => {
                     let family = self.family(member.family)?;
-                    places.filter_map(|place| Some(family.block(member, place)?.reference())).collect()
+                    places.filter_map(|place| Some(family.block(*member, place)?.reference())).collect()
                 }
             };
             for slot in references.iter().filter(|slot| slot.shared) {
@@ -39,7 +40,8 @@ impl State {
                 }
             }
         }
-        Ok(true)
+        // The move takes the checksums along, and must not wait for them.
+        self.locate(nid, blocks.clone()).map(|_| true)
     }
 
     /// Applies [`Mutation::Move`](crate::format::mutation::Mutation::Move).
@@ -50,19 +52,18 @@ impl State {
         for (number, places) in shards_of(block, count) {
             let (first, units) = (block + done, unit + done..);
             done += places.len() as u64;
+            let old = self.locate(nid, first..block + done)?;
+            let moved = |(old, unit): (&Located, u64)| {
+                (!old.is_hole()).then_some(Slot { unit, crc: old.crc.into(), shared: false })
+            };
+            let slots: Vec<Slot> = old.iter().zip(units).map(moved).collect::<Option<_>>().ok_or(HOLE)?;
             let Some(member) = self.member((nid, number))? else {
-                let shard = self.shard(nid, number)?.ok_or(HOLE)?;
-                let moved = |(slot, unit): (&Slot, u64)| {
-                    (!slot.is_hole()).then_some(Slot { unit, crc: slot.crc, shared: false })
-                };
-                let slots: Option<Vec<Slot>> = shard.slots[places].iter().zip(units).map(moved).collect();
-                self.replace(nid, first, &slots.ok_or(HOLE)?, true)?;
+                self.replace(nid, first, &slots, true)?;
                 continue;
             };
             let (first_freed, mut family) = (self.freed.len(), self.take_family(member.family)?);
-            for (place, unit) in places.zip(units) {
+            for (place, new) in places.zip(slots) {
                 let old = family.blocks.remove(family.find(member, place).ok_or(HOLE)?);
-                let new = Slot { unit, crc: old.crc, shared: false };
                 self.exchange(old.reference(), new, true)?;
                 family.add(old.members, place, new);
                 // The blocks that stay may be further apart.

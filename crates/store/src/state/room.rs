@@ -6,7 +6,7 @@ use crate::device::checked::CheckedRegion;
 use crate::error::StoreError;
 use crate::format::superblock::Superblock;
 use crate::index::Batch;
-use crate::limits::{BLOCK_BYTES, INDEX_FILL_SHARE, INDEX_RESERVE_SHARE};
+use crate::limits::{BLOCK_BYTES, DELTA_BYTES_AIM, DELTA_SHARE, INDEX_FILL_SHARE, INDEX_RESERVE_SHARE};
 use std::sync::Arc;
 
 /// Share (1 / n) of the data region that must be free for the index to grow instead of displacing its mirror.
@@ -32,12 +32,28 @@ impl State {
 
     /// Length of the index entries, and the maximum for the index region alone, in bytes.
     pub fn index_usage(&self) -> (u64, u64) {
-        (self.index_bytes + self.committing_bytes + self.added_bytes, self.region_entry_bytes())
+        (self.index_settled_bytes() + self.committing_bytes + self.added_bytes, self.region_entry_bytes())
     }
 
     /// Length of the index entries at the last checkpoint, in bytes.
+    ///
+    /// Of the table of checksums, only those of used blocks count. Its pages take more than is allowed for that only
+    /// where most blocks are free, and the index can then grow.
     pub fn index_settled_bytes(&self) -> u64 {
-        self.index_bytes
+        let is_converted = self.has_extents && !self.is_converting();
+        self.index_bytes + if is_converted { 4 * self.alloc.used_blocks() } else { 0 }
+    }
+
+    /// Length that each list of deltas should not exceed, in bytes. Deltas do not count as entries, so there are none
+    /// while the index is nearly full and cannot grow.
+    pub(super) fn delta_aim_bytes(&self) -> u64 {
+        let ((used, most), region_bytes) = (self.index_usage(), self.space.region_bytes());
+        let spare_bytes = self.alloc.free_blocks().saturating_sub(self.owed_blocks()) * BLOCK_BYTES;
+        let is_tight = used > most / 4 * 3 && spare_bytes < region_bytes / 4;
+        if !self.has_extents || self.folds_all || is_tight {
+            return 0;
+        }
+        (region_bytes / DELTA_SHARE).min(DELTA_BYTES_AIM)
     }
 
     /// Number of free blocks that the index may need for the entries that it has, and for its reserve.

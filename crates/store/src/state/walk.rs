@@ -3,45 +3,38 @@
 
 use super::{OmapEntries, State};
 use crate::error::StoreError;
+use crate::format::values::ShardKey;
 use cairn_types::PgId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, RangeInclusive};
+use std::ops::{RangeBounds, RangeInclusive};
 
 impl State {
     /// Indices of the shards that an object has, in order.
     pub fn shards_of(&self, nid: u64) -> Result<BTreeSet<u32>, StoreError> {
-        let mut numbers: BTreeSet<u32> = self.snapshot.shard_numbers(nid, 0)?.into_iter().collect();
-        let first = (nid, 0);
-        let changed = self.shards.pinned(Bound::Included(&first));
-        for ((_, number), shard) in changed.take_while(|((own, _), _)| *own == nid) {
-            if shard.is_some() {
-                numbers.insert(*number);
-            } else {
-                numbers.remove(number);
-            }
-        }
+        let mut numbers = BTreeSet::new();
+        self.each_shard((nid, 0)..=(nid, u32::MAX), |(_, number)| _ = numbers.insert(number))?;
         Ok(numbers)
     }
 
-    /// Calls `visit` with the object number and the index of every shard, in order.
-    pub fn each_shard(&self, mut visit: impl FnMut(u64, u32)) -> Result<(), StoreError> {
-        let mut changed = self.shards.pinned(Bound::Unbounded).peekable();
-        let mut visit_if = |key: (u64, u32), is_there: bool| {
-            if is_there {
-                visit(key.0, key.1);
+    /// Calls `visit` for the shards in a range, in order.
+    pub fn each_shard(
+        &self,
+        keys: impl RangeBounds<ShardKey> + Clone,
+        mut visit: impl FnMut(ShardKey),
+    ) -> Result<(), StoreError> {
+        let mut changed = self.shards.unlisted(keys.clone()).peekable();
+        let mut visit_if = |(key, exists): (&ShardKey, bool)| {
+            if exists {
+                visit(*key);
             }
         };
-        self.snapshot.each_shard(|nid, number| {
-            while let Some((own, shard)) = changed.next_if(|(own, _)| **own < (nid, number)) {
-                visit_if(*own, shard.is_some());
+        self.snapshot.each_shard(keys, |key| {
+            while let Some(earlier) = changed.next_if(|(own, _)| **own < key) {
+                visit_if(earlier);
             }
-            match changed.next_if(|(own, _)| **own == (nid, number)) {
-                Some((own, shard)) => visit_if(*own, shard.is_some()),
-                None => visit_if((nid, number), true),
-            }
-            Ok(())
+            visit_if(changed.next_if(|(own, _)| **own == key).unwrap_or((&key, true)));
         })?;
-        changed.for_each(|(own, shard)| visit_if(*own, shard.is_some()));
+        changed.for_each(visit_if);
         Ok(())
     }
 
@@ -58,17 +51,19 @@ impl State {
 
     /// Calls `visit` with the number and the members of every family.
     pub fn each_family(&self, mut visit: impl FnMut(u64, u64)) -> Result<(), StoreError> {
-        let changed: BTreeMap<_, _> = self.families.pinned(Bound::Unbounded).collect();
+        let mut numbers: BTreeSet<u64> = self.families.unlisted(..).map(|(number, _)| *number).collect();
         let mut end = u64::MAX;
         while let Some(number) = self.snapshot.family_before(end)? {
             end = number;
-            if !changed.contains_key(&number) {
-                visit(number, self.snapshot.family(number)?.unwrap_or_default().members());
-            }
+            numbers.insert(number);
         }
-        changed
-            .into_iter()
-            .for_each(|(number, family)| visit(*number, family.map_or(0, |family| family.members())));
+        for number in numbers {
+            let members = match self.families.peek(&number) {
+                Some(family) => family.map_or(0, |family| family.members()),
+                None => self.snapshot.family(number)?.unwrap_or_default().members(),
+            };
+            visit(number, members);
+        }
         Ok(())
     }
 

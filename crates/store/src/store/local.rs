@@ -182,7 +182,7 @@ impl LocalStore {
     pub fn close(mut self) -> Result<(), StoreError> {
         self.handle.handle.shared.lock().closed = true;
         self.turn_until(Self::is_idle)?;
-        self.engine.request_checkpoint();
+        self.engine.request_last_checkpoint();
         self.turn_until(|store| !store.engine.has_checkpoint_to_finish()).map(drop)
     }
 

@@ -8,7 +8,7 @@ use cairn_store::device::sim::{
     Cut, Fault, FaultRule, Image, OpKind, SimDevice, SimOptions, SplitMix64, Walker,
 };
 use cairn_store::{Attempts, Canary, CreateOptions, Edit, Event, Op, OpenOptions, ReadRequest};
-use cairn_types::{ObjectId, ObjectKey, SnapId};
+use cairn_types::{Level, ObjectId, ObjectKey, SnapId};
 use std::collections::BTreeMap;
 
 const HEAD: u64 = SnapId::HEAD.0;
@@ -54,7 +54,7 @@ impl Disk {
     /// Upgraded, with 19 snapshots and `writes` single blocks for each MiB after each.
     fn aged(mib: u64, writes: u64) -> Disk {
         let mut disk = Disk::new(256 * mib, 1);
-        disk.store.engine.upgrade().unwrap();
+        disk.store.engine.upgrade_to(Level::NEWEST).unwrap();
         disk.age(19, writes * mib);
         disk
     }
@@ -221,6 +221,7 @@ fn history(seed: u64, canary: Option<Canary>) {
         let (one, other) = (disk.any_version(), disk.any_version());
         match disk.rng.below(200) {
             _ if step == 200 => disk.store.engine.upgrade().unwrap(),
+            _ if step == 700 => disk.store.engine.upgrade_to(Level::NEWEST).unwrap(),
             0..20 if disk.versions.len() > kept && one != HEAD => disk.remove(one),
             0..20 => disk.snapshot(),
             20 => disk.copy(one, HEAD),

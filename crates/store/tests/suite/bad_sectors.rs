@@ -21,8 +21,9 @@ fn filled(data_bytes: u64) -> Sim {
         store.run(vec![write(&format!("object {n}"), 0, blocks(n + 1, 1))]).unwrap();
     }
     store.checkpoint();
-    store.engine.upgrade_to(Level(3)).unwrap();
+    store.engine.upgrade_to(Level::NEWEST).unwrap();
     store.checkpoint();
+    assert!(!store.engine.is_converting());
     store
 }
 

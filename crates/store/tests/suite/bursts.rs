@@ -44,7 +44,7 @@ fn rest(store: &mut Sim) {
 
 #[test]
 fn a_burst_stays_in_the_log_until_the_store_is_idle() {
-    let mut store = store(8 << 20, Level(3));
+    let mut store = store(8 << 20, Level::NEWEST);
     let content = burst(&mut store);
     let in_log = store.engine.usage().dirty_bytes;
     assert!(in_log >= 256 * BLOCK && store.engine.counters().writeback_bytes == LEN - in_log, "{in_log}");
@@ -73,7 +73,7 @@ fn a_bad_sector_of_the_log_costs_one_block_and_a_passing_error_none() {
     for (fault, count, lost) in
         [(Some(faults[0]), u64::MAX, 1), (None, 0, 1), (Some(faults[0]), 3, 0), (Some(faults[1]), 3, 0)]
     {
-        let mut store = store(8 << 20, Level(3));
+        let mut store = store(8 << 20, Level::NEWEST);
         let content = burst(&mut store);
         // Within the payload of the burst's first record.
         let mut log = vec![0; 64 << 10];
@@ -104,7 +104,7 @@ fn a_bad_sector_of_the_log_costs_one_block_and_a_passing_error_none() {
 /// A disk takes seconds to give up on a sector.
 #[test]
 fn a_bad_sector_of_the_log_is_read_few_times_and_never_waited_for() {
-    let mut store = store(8 << 20, Level(3));
+    let mut store = store(8 << 20, Level::NEWEST);
     burst(&mut store);
     let mut log = vec![0; 1 << 20];
     store.device.blocking().read_at(0, &mut log).unwrap();
@@ -121,7 +121,7 @@ fn a_bad_sector_of_the_log_is_read_few_times_and_never_waited_for() {
 
 #[test]
 fn a_device_that_fails_all_reads_for_a_while_loses_no_block() {
-    let mut store = store(8 << 20, Level(3));
+    let mut store = store(8 << 20, Level::NEWEST);
     let content = burst(&mut store);
     store.device.inject(FaultRule::every(OpKind::Read, Fault::Error(5)));
     store.engine.rest();
@@ -133,7 +133,7 @@ fn a_device_that_fails_all_reads_for_a_while_loses_no_block() {
 
 #[test]
 fn a_repair_writes_evicted_blocks_in_place() {
-    let mut store = store(8 << 20, Level(3));
+    let mut store = store(8 << 20, Level::NEWEST);
     let content = burst(&mut store);
     let device = SimDevice::from_image(store.device.image(), SimOptions::default()).handle();
     device.rot(20, 0);
@@ -177,7 +177,7 @@ fn survivor(image: Image, acknowledged: &[u8], open: &VecDeque<Fills>) -> Result
 /// Writes and reads through many laps of the log, and goes on after power cuts.
 fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
     let mut rng = SplitMix64::new(seed);
-    let mut image = store(512 << 10 << rng.below(3), Level(3)).device.image();
+    let mut image = store(512 << 10 << rng.below(3), Level::NEWEST).device.image();
     let mut content = vec![1; LEN as usize];
     for _ in 0..4 {
         let device = SimDevice::from_image(

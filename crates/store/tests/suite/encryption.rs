@@ -29,7 +29,7 @@ fn filled(key: Option<&DiskKey>) -> Image {
     )
     .unwrap();
     let mut store = Sim::on(medium.image());
-    store.engine.upgrade_to(Level(3)).unwrap();
+    store.engine.upgrade_to(Level::NEWEST).unwrap();
     store.run(vec![Op::CreateCollection(PG)]).unwrap();
     for round in 0..2 {
         store.checkpoint();

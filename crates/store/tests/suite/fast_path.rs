@@ -95,7 +95,7 @@ impl Rig {
 
 /// The device after a random history whose writes are submitted in the given form.
 fn history(seed: u64, form: fn(FastWrite) -> Change) -> Vec<u8> {
-    let (mut rig, mut rng) = (Rig::new([Level(2), Level(3)][seed as usize % 2]), SplitMix64::new(seed));
+    let (mut rig, mut rng) = (Rig::new(Level(2 + (seed % 3) as u8)), SplitMix64::new(seed));
     for at in 0..400 {
         let (offset, len) = match (rng.below(300) * BLOCK as u64, rng.below(10)) {
             (offset, 0) => (offset + rng.below(5000), 1 + rng.below(9000) as usize),
@@ -147,7 +147,7 @@ fn a_fast_write_stores_the_same_bytes_as_its_transaction() {
 
 /// Reads the first block from a device that is so slow that `meanwhile` ends first.
 fn read_across(meanwhile: impl FnOnce(&mut Rig)) -> Result<Bytes, ReadError> {
-    let mut rig = Rig::new(Level(3));
+    let mut rig = Rig::new(Level::NEWEST);
     rig.medium.inject(FaultRule::nth(OpKind::Read, 0, Fault::Slow(1000)));
     rig.engine.read(0, first_block()).unwrap();
     rig.poll();
@@ -179,7 +179,7 @@ fn a_reused_block_is_not_returned_even_with_the_same_checksum() {
 
 #[test]
 fn a_write_is_not_read_before_it_is_durable() {
-    let mut rig = Rig::new(Level(3));
+    let mut rig = Rig::new(Level::NEWEST);
     rig.medium.inject(FaultRule::every(OpKind::Write, Fault::Slow(50)));
     rig.engine.submit(0, Transaction { ops: vec![write("a", vec![2; BLOCK])] }).unwrap();
     rig.poll();
@@ -191,7 +191,7 @@ fn a_write_is_not_read_before_it_is_durable() {
 
 #[test]
 fn a_damaged_or_unreadable_block_is_an_error() {
-    let mut rig = Rig::new(Level(3));
+    let mut rig = Rig::new(Level::NEWEST);
     rig.medium.inject(FaultRule::nth(OpKind::Read, 0, Fault::Error(5)));
     assert!(rig.fetch(first_block()).is_err());
     assert_eq!(rig.fetch(first_block()).unwrap(), vec![1; BLOCK]);
@@ -201,7 +201,7 @@ fn a_damaged_or_unreadable_block_is_an_error() {
 
 #[test]
 fn data_and_record_share_one_flush_and_survive_only_together() {
-    let mut rig = Rig::new(Level(3));
+    let mut rig = Rig::new(Level::NEWEST);
     let before = rig.medium.stats().flushes;
     rig.medium.inject(FaultRule::every(OpKind::Flush, Fault::Slow(50)));
     rig.engine.submit(0, Transaction { ops: vec![write("a", vec![2; 16 * BLOCK])] }).unwrap();
@@ -238,7 +238,7 @@ fn write_and_read_in_a_loop(kind: QueueKind) {
     let (bell, rung) = std::sync::mpsc::channel();
     let mut store =
         LocalStore::open(&path, None, &OpenOptions::default(), kind, Arc::new(Bell(bell))).unwrap();
-    store.engine().upgrade_to(Level(3)).unwrap();
+    store.engine().upgrade_to(Level::NEWEST).unwrap();
     let finish = |store: &mut LocalStore| loop {
         let mut events = Vec::new();
         store.turn(Instant::now(), &mut events).unwrap();

@@ -721,8 +721,11 @@ fn run(seed: u64, steps: u64, canary: Option<Canary>) -> Seen {
         if step == steps / 4 && seed % 2 == 1 {
             world.engine.upgrade().expect("upgrade");
         }
-        if step == steps / 2 && !seed.is_multiple_of(4) {
+        if step == steps * 3 / 8 && !seed.is_multiple_of(4) {
             world.engine.upgrade_to(cairn_types::Level(3)).expect("upgrade");
+        }
+        if step == steps / 2 && seed % 8 < 7 {
+            world.engine.upgrade_to(cairn_types::Level(4)).expect("upgrade");
         }
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.step()));
         if let Err(panic) = result {

@@ -13,6 +13,7 @@ mod fuzz_smoke;
 mod fuzz_store_image;
 mod growth;
 mod histories;
+mod large;
 mod model;
 mod sim_store;
 mod threads;

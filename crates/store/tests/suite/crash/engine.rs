@@ -186,6 +186,9 @@ impl Subject for Store {
         if transaction.payload_bytes().is_multiple_of(5) {
             store.engine.upgrade().map_err(|error| error.to_string())?;
         }
+        if transaction.payload_bytes() % 3 == 2 {
+            store.engine.upgrade_to(Level(4)).map_err(|error| error.to_string())?;
+        }
         if transaction.payload_bytes() % 7 == 1 {
             store.engine.upgrade_to(Level(3)).map_err(|error| error.to_string())?;
             store.engine.never_wait();
