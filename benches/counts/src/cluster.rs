@@ -1,7 +1,9 @@
-//! Three OSDs, a monitor that agrees to everything, and one client. The clock stands still once they are clean.
+//! OSDs, a monitor that agrees to everything, and one client. The clock stands still once they are clean.
 
+use crate::OBJECT_BYTES;
 use crate::meter::uncounted;
 use crate::node::Node;
+use bytes::Bytes;
 use cairn_core::{Core, Now, Steady};
 use cairn_crush::build::{ReplicaMode, SimpleRule};
 use cairn_crush::placement::{object_hash, stable_mod};
@@ -10,18 +12,28 @@ use cairn_mon_api::{MapBatch, OsdCommand, PgCommand, Reply, Request};
 use cairn_osd::core::{ConnId, Effect, Event, MonitorAnswer, Superblock};
 use cairn_osd::message::{from_frame, reply_frame, to_frame};
 use cairn_osd::object::Sender;
+use cairn_store::device::AlignedBuf;
 use cairn_types::*;
 use cairn_wire::op::{OpKind, OpRequest};
 use cairn_wire::{ErrorCode, Frame, Payload, RequestId};
 use std::collections::BTreeMap;
 use std::hint::black_box;
 
-const OSDS: usize = 3;
-const PGS: u32 = 4;
 const POOL: PoolId = PoolId(1);
 const CLIENT: ConnId = ConnId(u64::MAX);
 
+/// The size of a cluster. Each OSD has all objects.
+#[derive(Clone, Copy)]
+pub struct Shape {
+    pub osds: u8,
+    pub pgs: u32,
+    pub objects: u64,
+    pub store_bytes: u64,
+    pub index_cache_bytes: usize,
+}
+
 pub struct Cluster {
+    pub shape: Shape,
     pub nodes: Vec<Node>,
     now: Now,
     map: OsdMap,
@@ -33,10 +45,10 @@ pub struct Cluster {
     answered: u64,
 }
 
-fn first_map(client: &Sender) -> OsdMap {
+fn first_map(client: &Sender, Shape { osds, pgs, .. }: Shape) -> OsdMap {
     let mut crush = CrushMap::new(Tunables::default());
     let root = crush.add_bucket("default", "root", Algorithm::Straw2).expect("a root");
-    for osd in 0..OSDS as i32 {
+    for osd in 0..osds.into() {
         crush.add_device(osd, &format!("osd.{osd}"), Weight::ONE, None, root).expect("a device");
     }
     let (name, root, mode) = ("replicated", "default", ReplicaMode::Firstn);
@@ -47,13 +59,13 @@ fn first_map(client: &Sender) -> OsdMap {
     let key = AuthKey { hash: client.key, expires: Timestamp(u64::MAX) };
     map.auth.insert(client.entity.clone(), AuthEntity::new(key, Rights::Operator));
     (map.pool_max, map.levels.cluster) = (POOL, Level::NEWEST);
-    map.pools.insert(POOL, Pool::new("vms", 3, PGS));
-    map.osds.extend((0..OSDS as u8).map(|osd| (OsdId(osd.into()), OsdInfo::new(OsdUuid([osd + 1; 16])))));
+    map.pools.insert(POOL, Pool::new("vms", osds, pgs));
+    map.osds.extend((0..osds).map(|osd| (OsdId(osd.into()), OsdInfo::new(OsdUuid([osd + 1; 16])))));
     map
 }
 
 impl Cluster {
-    pub fn start() -> Cluster {
+    pub fn start(shape: Shape) -> Cluster {
         let client = Sender {
             client: 1,
             addr: EntityAddr { socket: ([10, 0, 1, 1], 0).into(), nonce: 1 },
@@ -62,12 +74,12 @@ impl Cluster {
             is_ceph: false,
             host: None,
         };
-        let (map, now) = (first_map(&client), Now { steady: Steady(1), wall: Timestamp(1) });
+        let (map, now) = (first_map(&client, shape), Now { steady: Steady(1), wall: Timestamp(1) });
         let superblocks =
             map.osds.iter().flat_map(|(osd, info)| Some(Superblock::new(map.fsid, info.uuid?, *osd)));
-        let nodes = superblocks.map(|superblock| Node::new(now, superblock)).collect();
+        let nodes = superblocks.map(|superblock| Node::new(now, superblock, shape)).collect();
         let (conns, primaries, effects) = Default::default();
-        let mut cluster = Cluster { nodes, now, map, conns, primaries, effects, sent: 0, answered: 0 };
+        let mut cluster = Cluster { shape, nodes, now, map, conns, primaries, effects, sent: 0, answered: 0 };
         let batch = MapBatch { full: Some(cluster.map.clone()), increments: Vec::new(), oldest: Epoch(1) };
         cluster.tell_all(|| Event::Maps(batch.clone()));
         for _ in 0..100 {
@@ -79,9 +91,18 @@ impl Cluster {
             let clean = node.osd.groups().filter_map(|group| group.stats()).filter(|stats| stats.state.clean);
             cluster.primaries.extend(clean.map(|stats| (stats.pgid, at)));
         }
-        assert_eq!(cluster.primaries.len(), PGS as usize, "clean groups");
+        assert_eq!(cluster.primaries.len(), shape.pgs as usize, "clean groups");
         cluster.tell_all(|| Event::ClientOpened { conn: CLIENT, sender: client.clone() });
         cluster
+    }
+
+    /// Writes all objects. They are zeros, which take no memory.
+    pub fn fill(&mut self) {
+        let whole = Payload::of(0, Bytes::from_owner(AlignedBuf::new(OBJECT_BYTES as usize)));
+        for object in 0..self.shape.objects {
+            self.send(|| (object, OpKind::Write { offset: 0, len: OBJECT_BYTES }, whole.clone()));
+            self.settle();
+        }
     }
 
     fn tell_all(&mut self, event: impl Fn() -> Event) {
@@ -105,7 +126,7 @@ impl Cluster {
             answered_below: self.answered + 1,
             age_ms: 0,
             epoch: self.map.epoch,
-            pg: PgId { pool: POOL, seed: stable_mod(hash, PGS) },
+            pg: PgId { pool: POOL, seed: stable_mod(hash, self.shape.pgs) },
             object: ObjectId { pool: POOL, hash, namespace, key, name, snap: SnapId::HEAD },
             snaps: Default::default(),
             mtime: self.now.wall,

@@ -1,8 +1,9 @@
 //! Counts what three OSDs do for one operation, and fails if a count has risen (`docs/benchmarks.md`).
 //!
-//! `benches/counts/run` adds the instructions.
+//! With a number as its argument it counts [one OSD with so many GiB](large). `benches/counts/run` adds the instructions.
 
 mod cluster;
+mod large;
 mod meter;
 mod node;
 
@@ -10,10 +11,11 @@ use bytes::Bytes;
 use cairn_core::kit::Rng;
 use cairn_wire::Payload;
 use cairn_wire::op::OpKind;
-use cluster::Cluster;
+use cluster::{Cluster, Shape};
 use node::Node;
 
-const OBJECTS: u64 = 32;
+const SMALL: Shape =
+    Shape { osds: 3, pgs: 4, objects: 32, store_bytes: 1 << 30, index_cache_bytes: 128 << 20 };
 const OBJECT_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy)]
@@ -53,10 +55,10 @@ const LOADS: [Load; 3] = [
 
 /// Runs a load at random offsets, and then the work that it has left to the stores.
 fn run(cluster: &mut Cluster, rng: &mut Rng, Load { is_write, len, batch, ops, .. }: Load) {
-    let data = meter::uncounted(|| Bytes::from(vec![1; len as usize]));
+    let (data, objects) = (meter::uncounted(|| Bytes::from(vec![0; len as usize])), cluster.shape.objects);
     for _ in 0..ops / batch {
         for _ in 0..batch {
-            cluster.send(|| match (rng.below(OBJECTS), rng.below(OBJECT_BYTES / len) * len) {
+            cluster.send(|| match (rng.below(objects), rng.below(OBJECT_BYTES / len) * len) {
                 (object, offset) if is_write => {
                     (object, OpKind::Write { offset, len }, Payload::of(offset, data.clone()))
                 }
@@ -76,14 +78,11 @@ fn device_requests(cluster: &Cluster) -> u64 {
 
 /// Prints the counts. Returns the loads that exceed a limit.
 fn measure() -> Vec<&'static str> {
-    let (mut cluster, mut rng, mut risen) = (Cluster::start(), Rng::new(1), Vec::new());
-    let whole = Payload::of(0, vec![2; OBJECT_BYTES as usize].into());
-    for object in 0..OBJECTS {
-        cluster.send(|| (object, OpKind::Write { offset: 0, len: OBJECT_BYTES }, whole.clone()));
-        cluster.settle();
-    }
+    let (mut cluster, mut rng, mut risen) = (Cluster::start(SMALL), Rng::new(1), Vec::new());
+    cluster.fill();
     // Fills the logs of the groups, so that they are trimmed during the count.
     run(&mut cluster, &mut rng, Load { ops: 14_000, ..LOADS[0] });
+    meter::begin();
     println!("load\toperations\tallocations\tdevice requests");
     for load in LOADS {
         let before = device_requests(&cluster);
@@ -98,11 +97,15 @@ fn measure() -> Vec<&'static str> {
 }
 
 fn main() -> Result<(), String> {
-    let risen = measure();
+    let risen = match std::env::args().nth(1).map(|gib| gib.parse()) {
+        None => measure(),
+        Some(Ok(gib @ 1..=16_384)) => large::measure(gib),
+        Some(_) => return Err("usage: counts [GIB], with 1 to 16384 GiB".into()),
+    };
     if risen.is_empty() { Ok(()) } else { Err(format!("counts above their limits: {}", risen.join(", "))) }
 }
 
 #[test]
 fn no_count_has_risen() {
-    assert_eq!(main(), Ok(()));
+    assert_eq!(measure(), [""; 0]);
 }

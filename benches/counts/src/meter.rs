@@ -1,12 +1,17 @@
 //! Separates the work of the OSDs from that of their surroundings. Callgrind toggles on the same two functions.
 
 use cairn_store::device::sim::SimDevice;
-use cairn_store::device::{AlignedBuf, BlockingDevice, Completion, Device, Geometry, Io, Wait, Waker};
+use cairn_store::device::{
+    AlignedBuf, BlockingDevice, Completion, Device, Geometry, Io, Wait, Waker, WriteBuf,
+};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 thread_local! {
     static IS_ON: Cell<bool> = const { Cell::new(false) };
@@ -38,6 +43,30 @@ pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
     result.expect("it ran once")
 }
 
+/// Lets callgrind begin to instrument the program. It is ten times faster until then.
+pub fn begin() {
+    ask_valgrind(0x4354_0004);
+}
+
+pub fn end() {
+    ask_valgrind(0x4354_0005);
+}
+
+/// A client request of `callgrind.h`.
+fn ask_valgrind(request: u64) {
+    let arguments = [request, 0, 0, 0, 0, 0];
+    // SAFETY: The rotations add up to two whole turns, so a real processor does nothing.
+    #[cfg(target_arch = "x86_64")]
+    unsafe {
+        std::arch::asm!(
+            "rol rdi, 3; rol rdi, 13; rol rdi, 61; rol rdi, 51; xchg rbx, rbx",
+            in("rax") arguments.as_ptr(),
+            inout("rdx") 0_u64 => _,
+        );
+    }
+    std::hint::black_box(arguments);
+}
+
 struct Counting;
 
 #[global_allocator]
@@ -58,38 +87,75 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// A device in memory. It stands for the kernel, so its queue is not counted.
-pub struct Disk(pub SimDevice);
+pub struct Disk {
+    device: SimDevice,
+    rounds: Arc<Rounds>,
+    /// The round of each read in flight, by its tag.
+    reads: HashMap<u64, u64>,
+    /// Large writes of zeros. A new device has these already, and would need minutes for a TiB of them.
+    skipped: Vec<u64>,
+}
+
+/// Queued reads, and their rounds. A read that is queued after the end of another one belongs to a later round.
+#[derive(Default)]
+pub struct Rounds {
+    pub reads: AtomicU64,
+    pub ended: AtomicU64,
+}
+
+impl Disk {
+    pub fn new(device: SimDevice, rounds: Arc<Rounds>) -> Disk {
+        Disk { device, rounds, reads: HashMap::new(), skipped: Vec::new() }
+    }
+}
 
 impl Device for Disk {
     fn geometry(&self) -> Geometry {
-        uncounted(|| self.0.geometry())
+        uncounted(|| self.device.geometry())
     }
 
     fn room(&self) -> usize {
-        uncounted(|| self.0.room())
+        uncounted(|| self.device.room())
     }
 
     fn submit(&mut self, tag: u64, io: Io) {
-        uncounted(|| self.0.submit(tag, io));
+        uncounted(|| {
+            if matches!(&io, Io::Write { buf: WriteBuf::Shared(data), .. } if data.len() == 1 << 20) {
+                return self.skipped.push(tag);
+            }
+            if matches!(io, Io::Read { .. }) {
+                self.rounds.reads.fetch_add(1, Relaxed);
+                self.reads.insert(tag, self.rounds.ended.load(Relaxed) + 1);
+            }
+            self.device.submit(tag, io);
+        });
     }
 
     fn poll(&mut self, wait: Wait, done: &mut Vec<Completion>) -> io::Result<()> {
-        uncounted(|| self.0.poll(wait, done))
+        uncounted(|| {
+            let wait = if self.skipped.is_empty() { wait } else { Wait::No };
+            self.device.poll(wait, done)?;
+            for round in done.iter().filter_map(|done| self.reads.remove(&done.tag)) {
+                self.rounds.ended.fetch_max(round, Relaxed);
+            }
+            done.extend(self.skipped.drain(..).map(|tag| Completion { tag, buf: None, result: Ok(()) }));
+            Ok(())
+        })
     }
 
     fn in_flight(&self) -> usize {
-        uncounted(|| self.0.in_flight())
+        uncounted(|| self.device.in_flight() + self.skipped.len())
     }
 
     fn write_durable_now(&mut self, offset: u64, buf: &AlignedBuf) -> io::Result<()> {
-        uncounted(|| self.0.write_durable_now(offset, buf))
+        uncounted(|| self.device.write_durable_now(offset, buf))
     }
 
     fn waker(&self) -> Arc<dyn Waker> {
-        self.0.waker()
+        self.device.waker()
     }
 
     fn blocking(&self) -> Arc<dyn BlockingDevice> {
-        self.0.blocking()
+        self.device.blocking()
     }
 }

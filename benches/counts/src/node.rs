@@ -1,8 +1,10 @@
 //! One OSD: its core and its store, connected as in the daemon.
 
-use crate::meter::Disk;
+use crate::cluster::Shape;
+use crate::meter::{Disk, Rounds};
 use cairn_core::Now;
 use cairn_osd::core::{Config, Effect, Event, Osd, Query, QueryToken, Setup, Superblock};
+use cairn_osd::daemon::Memory;
 use cairn_osd::object::ReadNeeded;
 use cairn_osd::persist::{Answering, Purpose, Step, Writer, create_host, load_host, look};
 use cairn_store::device::Wait;
@@ -11,6 +13,9 @@ use cairn_store::engine::runner::Inline;
 use cairn_store::{Change, CreateOptions, Engine, OpenOptions, ReadRequest, Transaction};
 use cairn_types::{EntityAddr, PgId};
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 pub struct Node {
     pub osd: Osd,
@@ -18,18 +23,24 @@ pub struct Node {
     pub inbox: VecDeque<Event>,
     pub medium: SimHandle,
     engine: Engine<Disk>,
+    options: OpenOptions,
+    rounds: Arc<Rounds>,
     writer: Writer,
     writes: VecDeque<Purpose>,
     finished: Vec<cairn_store::Event>,
 }
 
 impl Node {
-    pub fn new(now: Now, superblock: Superblock) -> Node {
-        let device = SimDevice::new(1 << 30, SimOptions::default());
+    pub fn new(now: Now, superblock: Superblock, shape: Shape) -> Node {
+        let device = SimDevice::new(shape.store_bytes, SimOptions::default());
         let medium = device.handle();
         Engine::<Disk>::create(medium.blocking(), &CreateOptions::default()).expect("create");
-        let options = OpenOptions { stops_at_refusal: true, read_cache_bytes: 0, ..OpenOptions::default() };
-        let mut engine = Engine::open(Disk(device), &options, Box::new(Inline::default())).expect("open");
+        let mut options = OpenOptions { stops_at_refusal: true, ..OpenOptions::default() };
+        let (mut config, rounds) = (Config::default(), Arc::<Rounds>::default());
+        let (read_cache_bytes, index_cache_bytes) = (Some(0), Some(shape.index_cache_bytes));
+        Memory { read_cache_bytes, index_cache_bytes, ..Memory::default() }.apply(&mut options, &mut config);
+        let disk = Disk::new(device, Arc::clone(&rounds));
+        let mut engine = Engine::open(disk, &options, Box::new(Inline::default())).expect("open");
         engine.never_wait();
         engine.submit(0, create_host(&superblock)).expect("submit");
         while engine.unfinished() > 0 {
@@ -47,9 +58,18 @@ impl Node {
             cluster: addr(2),
             usage: look(&mut engine),
         };
-        let (osd, (writes, finished)) =
-            (Osd::new(now, setup, Config::default()).expect("start"), Default::default());
-        Node { osd, inbox: [Event::Start].into(), medium, engine, writer: host.writer, writes, finished }
+        let (osd, (writes, finished)) = (Osd::new(now, setup, config).expect("start"), Default::default());
+        Node {
+            osd,
+            inbox: [Event::Start].into(),
+            medium,
+            engine,
+            options,
+            rounds,
+            writer: host.writer,
+            writes,
+            finished,
+        }
     }
 
     /// Carries out an effect that concerns the store.
@@ -122,6 +142,25 @@ impl Node {
         if !persisted.is_empty() {
             self.inbox.push_back(Event::PersistedAll(persisted));
         }
+    }
+
+    /// Number of times that the device was waited for, if reads come one by one.
+    pub fn read_rounds(&self) -> u64 {
+        self.rounds.ended.load(Relaxed) + self.medium.stats().reads - self.rounds.reads.load(Relaxed)
+    }
+
+    /// Memory of the store's decoded entries, in MiB.
+    pub fn cached_mib(&self) -> u64 {
+        self.engine.usage().cached_bytes >> 20
+    }
+
+    /// Opens the store as after a kill, and loads the groups. Returns the MiB that it reads, and the seconds.
+    pub fn restart(self) -> (u64, f64) {
+        let device = SimDevice::from_image(self.medium.image(), SimOptions::default());
+        let (medium, began) = (device.handle(), Instant::now());
+        let mut engine = Engine::open(device, &self.options, Box::new(Inline::default())).expect("open");
+        load_host(&mut engine).expect("load");
+        (medium.stats().read_bytes >> 20, began.elapsed().as_secs_f64())
     }
 
     /// Does the work that the store has put off.

@@ -31,7 +31,7 @@ pub async fn run(
     } else if memory.target_bytes.is_some_and(|target| target > memory.machine_bytes) {
         tracing::warn!("memory_target_bytes exceeds this machine's memory; lower it in daemon.toml");
     }
-    memory.apply(&mut options.open);
+    memory.apply(&mut options.open, &mut options.config);
     let mut stop = std::pin::pin!(stop);
     let mut ended = daemon::run(options.clone(), &mut stop).await;
     if let Err(OsdError::Store { source, .. }) = &ended

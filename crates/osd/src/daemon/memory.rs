@@ -1,5 +1,6 @@
 //! Divides the memory target of an OSD among its caches.
 
+use crate::core::Config;
 use cairn_store::OpenOptions;
 
 /// Memory for connections, logs of placement groups, buffers and unwritten changes, in bytes.
@@ -10,15 +11,16 @@ const TABLES_SHARE: u64 = 10_000;
 const CACHES_BYTES: u64 = 256 << 20;
 /// The same if the target leaves less.
 const CACHES_BYTES_MIN: u64 = 8 << 20;
-/// Share (1 / n) of the store's size that the pages of its index take when it is full of fresh data.
+/// Share (1 / n) of the store's size that its index takes in memory when it is full of fresh data.
 const INDEX_SHARE: u64 = 512;
 /// Share (1 / n) of the machine's memory up to which the default grows with the store.
 const MACHINE_SHARE: u64 = 16;
 /// Memory for data that was read, in bytes. Guests have caches of their own, so this serves what several of them read,
 /// such as the image that their disks are clones of.
 pub(super) const READ_CACHE_BYTES: usize = 128 << 20;
-/// Memory for decoded index entries beyond which pages get most. A page covers more data, but costs CPU time.
-const DECODED_BYTES: usize = 96 << 20;
+/// Share (1 / n) of the index's memory for its pages, and the same for the states of objects beyond those in
+/// [`BASE_BYTES`]. Decoded entries get the rest.
+const PART_SHARE: usize = 8;
 /// Memory that pages get first. Without the inner pages of the index, one miss takes several reads.
 const PAGES_BYTES_MIN: usize = 16 << 20;
 
@@ -59,13 +61,13 @@ impl Memory {
         self.fixed_bytes().saturating_add(read.saturating_add(index) as u64)
     }
 
-    /// Sets the caches of the store.
-    pub fn apply(&self, options: &mut OpenOptions) {
+    /// Sets the caches of the store, and enlarges that of the core.
+    pub fn apply(&self, options: &mut OpenOptions, config: &mut Config) {
         let (read, index) = self.caches();
         options.read_cache_bytes = read;
-        let pages = (index / 4).max(PAGES_BYTES_MIN.min(index / 4 * 3));
-        options.cache_bytes = (index - pages).min(DECODED_BYTES + index / 8);
-        options.page_cache_bytes = index - options.cache_bytes;
+        options.page_cache_bytes = (index / PART_SHARE).max(PAGES_BYTES_MIN.min(index / 2));
+        config.cache_bytes_max += index / PART_SHARE;
+        options.cache_bytes = index - options.page_cache_bytes - index / PART_SHARE;
     }
 }
 
@@ -86,10 +88,14 @@ mod tests {
     #[test]
     fn caches_get_what_the_target_leaves() {
         for (target, caches_mib) in [(2 << 30, 1_792), (320 << 20, 64), (4, 8)] {
-            let mut options = OpenOptions::default();
-            Memory { target_bytes: Some(target), ..Memory::default() }.apply(&mut options);
+            let (mut options, mut config) =
+                (OpenOptions::default(), Config { cache_bytes_max: 0, ..Config::default() });
+            Memory { target_bytes: Some(target), ..Memory::default() }.apply(&mut options, &mut config);
             assert_eq!(
-                options.cache_bytes + options.page_cache_bytes + options.read_cache_bytes,
+                options.cache_bytes
+                    + options.page_cache_bytes
+                    + options.read_cache_bytes
+                    + config.cache_bytes_max,
                 caches_mib << 20
             );
         }

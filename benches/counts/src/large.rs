@@ -1,0 +1,60 @@
+//! Counts what one OSD does for a small operation when it holds much data.
+
+use crate::cluster::{Cluster, Shape};
+use crate::meter;
+use crate::{LOADS, Load, OBJECT_BYTES, run};
+use cairn_core::kit::Rng;
+use cairn_store::device::sim::SimStats;
+
+/// Writes before the count. They fill the store's log and those of the groups.
+const WARM_WRITES: u64 = 400_000;
+/// Reads before the count. They fill the cache.
+const WARM_READS: u64 = 200_000;
+const WRITES: Load = Load { ops: 65_536, ..LOADS[0] };
+const READS: Load = Load { ops: 16_384, batch: 1, ..LOADS[1] };
+
+/// Prints the counts for an OSD with so many GiB of data. Returns those that exceed their limit.
+pub fn measure(gib: u64) -> Vec<&'static str> {
+    let shape = Shape {
+        osds: 1,
+        pgs: 128,
+        objects: (gib << 30) / OBJECT_BYTES,
+        store_bytes: (gib << 30) / 8 * 9 + (3 << 30),
+        // What an OSD of 8 TB gets in a machine of 128 GiB.
+        index_cache_bytes: (gib.max(64) << 20) as usize,
+    };
+    let (mut cluster, mut rng) = (Cluster::start(shape), Rng::new(1));
+    cluster.fill();
+    run(&mut cluster, &mut rng, Load { ops: WARM_WRITES, ..WRITES });
+    run(&mut cluster, &mut rng, Load { ops: WARM_READS, ..LOADS[1] });
+    let stats = |cluster: &Cluster| cluster.nodes[0].medium.stats();
+
+    meter::begin();
+    let (before, paths) = (stats(&cluster), cluster.nodes[0].osd.path_counts());
+    meter::counted(&mut || run(&mut cluster, &mut rng, WRITES));
+    let SimStats { reads, read_bytes, writes, written_bytes, .. } = stats(&cluster);
+    let fast_writes = cluster.nodes[0].osd.path_counts().fast_writes - paths.fast_writes;
+    let each = |sum: u64| sum as f64 / WRITES.ops as f64;
+
+    let (after_writes, rounds) = (stats(&cluster), cluster.nodes[0].read_rounds());
+    meter::counted(&mut || run(&mut cluster, &mut rng, READS));
+    let each_read = |sum: u64| sum as f64 / READS.ops as f64;
+    let counts = [
+        ("write: device writes", each(writes - before.writes), 1.3),
+        ("write: KiB written", each(written_bytes - before.written_bytes) / 1024.0, 10.0),
+        ("write: device reads", each(reads - before.reads), 0.2),
+        ("write: KiB read", each(read_bytes - before.read_bytes) / 1024.0, 0.4),
+        ("write: share on the general path", 1.0 - each(fast_writes), 0.03),
+        ("read: device reads", each_read(stats(&cluster).reads - after_writes.reads), 2.0),
+        ("read: device reads in sequence", each_read(cluster.nodes[0].read_rounds() - rounds), 1.02),
+    ];
+    meter::end();
+    println!("write: operations\t{}\nread: operations\t{}", WRITES.ops, READS.ops);
+    for (name, count, _) in counts {
+        println!("{name}\t{count:.2}");
+    }
+    println!("decoded entries: MiB\t{}", cluster.nodes[0].cached_mib());
+    let (mib, start) = cluster.nodes.remove(0).restart();
+    println!("start after a kill: MiB read\t{mib}\nstart after a kill: seconds\t{start:.1}");
+    counts.iter().filter(|(_, count, limit)| count > limit).map(|(name, ..)| *name).collect()
+}
