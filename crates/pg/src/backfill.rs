@@ -57,6 +57,8 @@ pub(crate) struct Backfill {
     wants_sweep: bool,
     /// Objects of the step that the target misses without knowing it yet.
     left_out: BTreeSet<ObjectKey>,
+    /// What the target has listed for the step.
+    theirs: BTreeMap<ObjectKey, Version>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -87,6 +89,12 @@ impl Backfill {
     /// Returns whether the step has decided what the target receives, and what it will miss.
     pub fn has_compared(&self) -> bool {
         matches!(self.step, Step::Push { .. } | Step::Record { .. })
+    }
+
+    /// Version of the head that an OSD has of an object which the step sends to it.
+    pub fn outdated_head(&self, osd: OsdId, object: &ObjectKey) -> Option<Version> {
+        let is_sent = matches!(&self.step, Step::Push { left, .. } if left.contains(object));
+        self.theirs.get(&object.head()).copied().filter(|_| is_sent && self.target == Some(osd))
     }
 
     /// Notes a `Redo` of the object. The target learns from it whether it misses the object.
@@ -423,6 +431,7 @@ impl Pg {
             let missing = Vec::new();
             self.send(target, Body::BackfillProgress { through: begin, remove, missing });
         }
+        self.backfill.theirs = theirs;
         let left = push.iter().map(|(object, _)| object.clone()).collect();
         self.backfill.step = Step::Push { end, left, lost: BTreeSet::new() };
         let mut last_head = None;

@@ -112,5 +112,7 @@ cairn_types::canaries! {
         RevertDeletes,
         /// A revert marks only the last of the missed changes as lost.
         RevertLastChangeOnly,
+        /// A read passes a write although they have bytes in common.
+        OverlappingReadPasses,
     }
 }

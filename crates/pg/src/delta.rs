@@ -161,6 +161,10 @@ impl Pg {
         let Some(check) = self.recovery.deltas.checks.remove(&token) else { return };
         let Check { from, object, version, piece, is_stale, .. } = check;
         let is_here = |base: &Base| match base.clone {
+            // The check has compared the version. A backfill also trusts versions to leave objects out.
+            SnapId::HEAD if !self.info.last_backfill.covers(&object) => {
+                !self.missing.contains(&object.head())
+            }
             SnapId::HEAD => outdated_head(&self.missing, &object) == base.version,
             _ => !self.missing.contains(&base.of(&object)),
         };

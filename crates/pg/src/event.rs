@@ -5,6 +5,7 @@ use crate::effect::IndexChange;
 use crate::interval::PgMap;
 use crate::log::EntryNote;
 use crate::message::Message;
+use crate::passing::Reach;
 use crate::patch::DirtyRange;
 use crate::piece::Piece;
 use crate::recount::SizePage;
@@ -58,6 +59,8 @@ pub struct ClientOp {
     pub object: ObjectKey,
     /// Ordering of the operation.
     pub kind: OpKind,
+    /// Its bytes, if it only reads or only overwrites one range of the head.
+    pub reach: Reach,
 }
 
 /// Change of one object by an operation.
@@ -98,6 +101,8 @@ pub enum Outcome {
     /// The operation needs another version of its object, which some copy misses. It is recovered first, and
     /// the operation executed again.
     Lacks(ObjectKey),
+    /// The operation concerns more than its [`ClientOp::reach`]. It is executed again, alone on its object.
+    ReachesFurther,
     /// The data that the operation needs cannot be read here. The object is fetched from another copy and the
     /// operation executed again. If no other copy has it, the outcome is `otherwise`.
     Unreadable {

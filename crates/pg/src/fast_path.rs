@@ -7,7 +7,8 @@
 use crate::Canary;
 use crate::peering::unsettled;
 use crate::{
-    Body, ClientOp, Effect, LogEntry, ObjectKey, OnDurable, OpId, OpKind, PersistToken, Pg, State, Version,
+    Body, ClientOp, Effect, LogEntry, ObjectKey, OnDurable, OpId, OpKind, PersistToken, Pg, Reach, State,
+    Version,
 };
 use cairn_core::Now;
 use cairn_types::{Epoch, OsdId};
@@ -84,7 +85,10 @@ impl Pg {
     /// Whether the primary would execute an operation at once.
     #[inline(always)]
     fn is_next(&self, op: &ClientOp) -> bool {
-        self.is_serving() && op.epoch >= self.interval() && !self.is_overloaded() && self.ops.is_free_for(op)
+        self.is_serving()
+            && op.epoch >= self.interval()
+            && !self.is_overloaded()
+            && self.ops.is_free_for(op, &self.replication)
     }
 
     /// Begins a read, as [`crate::Event::Op`] or [`crate::Event::ReplicaRead`] would. Returns whether it is to be executed now.
@@ -138,12 +142,20 @@ impl Pg {
     pub fn log_fast_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
         let mut waiting = SmallVec::from([self.whoami]);
         self.replicas().for_each(|osd| waiting.push(osd));
-        self.await_copies(id, &entry.object, entry.version..=entry.version, waiting, entry.result.clone());
+        let versions = entry.version..=entry.version;
+        self.await_copies(id, (&entry.object, entry.reach()), versions, waiting, entry.result.clone());
         self.append_fast_write(entry, OnDurable::Committed(entry.version))
     }
 
     /// Whether this replica would only log and store a write of its primary.
-    pub fn accepts_fast_write(&mut self, now: Now, from: OsdId, order: &Order, object: &ObjectKey) -> bool {
+    pub fn accepts_fast_write(
+        &mut self,
+        now: Now,
+        from: OsdId,
+        order: &Order,
+        object: &ObjectKey,
+        reach: Reach,
+    ) -> bool {
         self.allows_fast_path_at(now)
             && self.state == State::ReplicaActive
             && self.primary() == Some(from)
@@ -151,7 +163,7 @@ impl Pg {
             && order.follows == self.log.head()
             && order.trim_to <= self.log.tail()
             && self.may_have(object)
-            && !self.replica_reads.is_reading(object)
+            && !self.replica_reads.is_reading(object, reach)
     }
 
     /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].

@@ -21,6 +21,7 @@ mod missed;
 mod missing;
 mod ops;
 mod order;
+mod passing;
 mod patch;
 mod peering;
 mod piece;
@@ -41,6 +42,7 @@ mod split;
 mod state;
 mod stats;
 mod steps;
+mod trimmed;
 mod unfound;
 mod unreadable;
 mod version;
@@ -65,6 +67,7 @@ pub use log::{EntryKind, EntryNote, LogEntry, LogSegment, PgLog};
 pub use message::{Activation, Body, LeaseBound, Message};
 pub use missed::{Missed, Origin, REVERT_LEVEL};
 pub use missing::{MissingItem, MissingSet};
+pub use passing::Reach;
 pub use patch::{DirtyRange, Patch};
 pub use piece::{Piece, Progress};
 pub use recount::{ObjectSize, SizePage};
@@ -144,6 +147,7 @@ pub struct Pg {
     replication: Replication,
     ops: Ops,
     replica_reads: ReplicaReads,
+    trimmed: trimmed::Trimmed,
     recovery: Recovery,
     backfill: Backfill,
     slots: Slots,
@@ -326,6 +330,7 @@ impl Pg {
             replication: Replication::default(),
             ops: Ops::default(),
             replica_reads: ReplicaReads::default(),
+            trimmed: trimmed::Trimmed::default(),
             backfill: Backfill::default(),
             slots: Slots::default(),
             scrub: Scrub::default(),
@@ -476,7 +481,8 @@ impl Pg {
         let Draft { objects, log, requests, missing, then } = draft;
         self.recovery.deltas.will_change(&objects);
         let token = self.begin_transaction(then);
-        self.void_replica_reads(token, &objects, !missing.is_empty());
+        let reach = log.append.last().filter(|_| objects.len() == 1).and_then(LogEntry::reach);
+        self.void_replica_reads(token, (&objects, reach), !missing.is_empty());
         let past_intervals = std::mem::take(&mut self.past_dirty).then(|| self.past.clone());
         let info = self.info.clone();
         self.out.push(Effect::Persist(PgTransaction {

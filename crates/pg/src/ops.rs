@@ -5,7 +5,9 @@ use crate::Canary;
 use crate::effect::{Effect, Reply};
 use crate::event::{ClientOp, OpId, OpKind, Outcome, Timer};
 use crate::message::Body;
+use crate::passing::{Reach, overlap};
 use crate::removal::only_deleted;
+use crate::replicate::Replication;
 use crate::state::State;
 use crate::version::{Position, Version};
 use crate::{Draft, Pg};
@@ -13,11 +15,14 @@ use bytes::Bytes;
 use cairn_core::{RingMap, Steady};
 use cairn_types::{ObjectKey, OsdId};
 use cairn_wire::RequestId;
+use smallvec::SmallVec;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Most reads that are searched without an index.
 const FAST_READS_MAX: usize = 32;
+/// Most waiting operations of an object among which reads may pass.
+const PASSING_MAX: usize = 64;
 
 /// Operations on all objects.
 #[derive(Clone, Debug, Default)]
@@ -34,13 +39,14 @@ pub(crate) struct Ops {
 }
 
 /// Operations on one object. Blind writes follow one another without waiting. Reads, and writes that read the
-/// object, wait until it is the same on every copy.
+/// object, wait until it is the same on every copy: reads only [as far as they reach](crate::passing).
 #[derive(Clone, Debug, Default)]
 struct Queue {
     waiting: VecDeque<ClientOp>,
-    reading: usize,
-    /// Whether a write is being executed.
-    writing: bool,
+    /// Reads that are being executed.
+    reading: SmallVec<Reach, 2>,
+    /// The write that is being executed.
+    writing: Option<Reach>,
     /// Number of writes that were executed and are not durable everywhere.
     in_flight: usize,
 }
@@ -56,11 +62,45 @@ enum Again {
 
 impl Queue {
     fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.reading == 0 && self.is_quiet()
+        self.waiting.is_empty() && self.reading.is_empty() && self.is_quiet()
     }
 
     fn is_quiet(&self) -> bool {
-        !self.writing && self.in_flight == 0
+        self.writing.is_none() && self.in_flight == 0
+    }
+
+    /// Whether no write in progress concerns a read.
+    #[inline]
+    fn admits_read(&self, op: &ClientOp, replication: &Replication) -> bool {
+        !self.writing.is_some_and(|reach| overlap(reach, op.reach))
+            && (self.in_flight == 0 || !replication.overlaps(op))
+    }
+
+    /// Whether no execution has to end before that of a write.
+    #[inline]
+    fn admits_write(&self, op: &ClientOp) -> bool {
+        self.writing.is_none() && !self.reading.iter().any(|reach| overlap(*reach, op.reach))
+    }
+
+    fn end_read(&mut self, reach: Reach) {
+        let at = self.reading.iter().position(|own| *own == reach).expect("the read has begun");
+        self.reading.swap_remove(at);
+    }
+
+    /// Index of the first read that need not wait for the operations before it.
+    fn first_to_pass(&self, replication: &Replication) -> Option<usize> {
+        let mut writes: SmallVec<Reach, 8> = SmallVec::new();
+        for (at, op) in self.waiting.iter().take(PASSING_MAX).enumerate() {
+            if op.kind != OpKind::Read {
+                writes.push(Some(op.reach?));
+            } else if op.reach.is_some()
+                && !writes.iter().any(|write| overlap(*write, op.reach))
+                && self.admits_read(op, replication)
+            {
+                return Some(at);
+            }
+        }
+        None
     }
 }
 
@@ -93,15 +133,18 @@ impl Ops {
     }
 
     /// Whether no other operation on its object would make a new one wait.
-    pub fn is_free_for(&self, op: &ClientOp) -> bool {
-        if op.kind != OpKind::Read && self.fast_reads.iter().any(|read| read.object == op.object) {
+    pub fn is_free_for(&self, op: &ClientOp, replication: &Replication) -> bool {
+        let is_in_the_way = |read: &ClientOp| overlap(read.reach, op.reach) && read.object == op.object;
+        if op.kind != OpKind::Read && self.fast_reads.iter().any(is_in_the_way) {
             return false;
         }
         self.objects.get(&op.object).is_none_or(|queue| {
             queue.waiting.is_empty()
-                && !queue.writing
-                && (op.kind == OpKind::Read || queue.reading == 0)
-                && (op.kind == OpKind::Write || queue.in_flight == 0)
+                && match op.kind {
+                    OpKind::Read => queue.admits_read(op, replication),
+                    OpKind::Write => queue.admits_write(op),
+                    _ => queue.admits_write(op) && queue.in_flight == 0,
+                }
         })
     }
 
@@ -114,7 +157,7 @@ impl Ops {
 
     pub fn adopt_fast_reads(&mut self) {
         while let Some(op) = self.fast_reads.pop_front() {
-            self.objects.entry(op.object.clone()).or_default().reading += 1;
+            self.objects.entry(op.object.clone()).or_default().reading.push(op.reach);
             self.executing.insert(op.id, op);
         }
     }
@@ -132,8 +175,8 @@ impl Ops {
         if op.kind != OpKind::Read || !queue.get().waiting.is_empty() {
             return false;
         }
+        queue.get_mut().end_read(op.reach);
         self.executing.remove(&id);
-        queue.get_mut().reading -= 1;
         if queue.get().is_idle() {
             queue.remove();
         }
@@ -274,9 +317,25 @@ impl Pg {
         }
         while let Some(object) = self.ops.ready.pop_first() {
             while self.pump_one(&object) {}
+            self.let_reads_pass(&object);
             if self.ops.objects.get(&object).is_some_and(Queue::is_idle) {
                 self.ops.objects.remove(&object);
             }
+        }
+    }
+
+    /// Runs the reads that wait only behind operations which do not concern them.
+    fn let_reads_pass(&mut self, object: &ObjectKey) {
+        while let Some(queue) = self.ops.objects.get(object).filter(|queue| queue.waiting.len() > 1)
+            && let Some(at) = queue.first_to_pass(&self.replication)
+            && self.may_read()
+            && !self.is_unfound(object)
+            && !self.missing.contains(object)
+            && !self.is_arriving(object)
+            && !self.may_be_redone(object)
+        {
+            self.leases.wanted = true;
+            self.execute_at(object, at);
         }
     }
 
@@ -285,13 +344,18 @@ impl Pg {
         let Some(queue) = self.ops.objects.get(object) else { return false };
         let Some(op) = queue.waiting.front() else { return false };
         let (kind, request, id) = (op.kind, op.request, op.id);
-        let (writing, reading, in_flight) = (queue.writing, queue.reading, queue.in_flight);
+        let in_flight = queue.in_flight;
+        let is_admitted = if kind == OpKind::Read {
+            queue.admits_read(op, &self.replication)
+        } else {
+            queue.admits_write(op)
+        };
 
         if kind == OpKind::Trim {
-            if writing || reading > 0 || in_flight > 0 {
+            if !is_admitted || in_flight > 0 {
                 return false;
             }
-            self.execute_first(object, |queue| queue.writing = true);
+            self.execute_at(object, 0);
             return true;
         }
         if self.is_unfound(object) {
@@ -326,7 +390,7 @@ impl Pg {
         }
         if kind == OpKind::Read {
             // A read must not see a pulled object before it is durable.
-            if writing || in_flight > 0 || self.is_arriving(object) {
+            if !is_admitted || self.is_arriving(object) {
                 return false;
             }
             // A client that sees the object without a change must not see the change appear later. The change
@@ -343,11 +407,11 @@ impl Pg {
                     return false;
                 }
             }
-            self.execute_first(object, |queue| queue.reading += 1);
+            self.execute_at(object, 0);
             return true;
         }
 
-        if writing || reading > 0 {
+        if !is_admitted {
             return false;
         }
         let is_new = || self.log.find_request(&request).is_none() && self.recall(object).is_none();
@@ -377,7 +441,7 @@ impl Pg {
         if kind != OpKind::Write && in_flight > 0 {
             return false;
         }
-        self.execute_first(object, |queue| queue.writing = true);
+        self.execute_at(object, 0);
         true
     }
 
@@ -399,9 +463,15 @@ impl Pg {
         Some(op)
     }
 
-    fn execute_first(&mut self, object: &ObjectKey, mark: impl FnOnce(&mut Queue)) {
-        let Some(op) = self.take_first(object) else { return };
-        mark(self.ops.objects.entry(object.clone()).or_default());
+    fn execute_at(&mut self, object: &ObjectKey, at: usize) {
+        let Some(queue) = self.ops.objects.get_mut(object) else { return };
+        let Some(op) = queue.waiting.remove(at) else { return };
+        self.ops.waiting -= 1;
+        if op.kind == OpKind::Read {
+            queue.reading.push(op.reach);
+        } else {
+            queue.writing = Some(op.reach);
+        }
         self.ops.executing.insert(op.id, op.clone());
         self.out.push(Effect::Execute(op));
     }
@@ -412,6 +482,14 @@ impl Pg {
             return self.on_replica_read_executed(id, outcome);
         };
         let object = op.object.clone();
+        if let Some(queue) = self.ops.objects.get_mut(&object) {
+            match op.kind {
+                OpKind::Read => queue.end_read(op.reach),
+                OpKind::Write | OpKind::ReadWrite | OpKind::Removal | OpKind::Trim => queue.writing = None,
+            }
+        }
+        // If it is executed again, then alone.
+        op.reach = None;
         let (again, outcome) = match outcome {
             Outcome::Unreadable { object: unreadable, stored_version, otherwise } => {
                 let again = self.after_unreadable(&object, &unreadable, stored_version);
@@ -433,12 +511,6 @@ impl Pg {
             }
             outcome => (None, outcome),
         };
-        if let Some(queue) = self.ops.objects.get_mut(&object) {
-            match op.kind {
-                OpKind::Read => queue.reading -= 1,
-                OpKind::Write | OpKind::ReadWrite | OpKind::Removal | OpKind::Trim => queue.writing = false,
-            }
-        }
         self.ops.mark_ready(&object);
         if op.kind == OpKind::Trim {
             self.ops.lacking.remove(&id);
@@ -493,6 +565,7 @@ impl Pg {
                 self.submit(&op, Some((changes, payload)), result);
             }
             Outcome::Failed(result) => self.submit(&op, None, result),
+            Outcome::ReachesFurther => self.ops.enqueue(op, true),
             // Unpacked above, and never nested.
             Outcome::Unreadable { .. } | Outcome::Lacks(_) => self.ops.enqueue(op, true),
         }
@@ -527,8 +600,7 @@ impl Pg {
             return None;
         }
         // The other copies may lack the last change, or may be receiving the object from here.
-        let is_quiet = self.ops.objects.get(head).is_none_or(|queue| queue.in_flight == 0);
-        if !is_quiet || self.is_moving(object) {
+        if !self.ops.is_quiet(head) || self.is_moving(object) {
             return Some(Again::AtRest);
         }
         let version = self.log.object_version(object).or(stored_version);

@@ -1,8 +1,8 @@
 //! Patches: recovery of only the ranges that a copy has missed.
 //!
-//! Each log entry says which bytes it changed. If the entries of an object lead from the version in the receiver's
-//! store to the one that it needs, all other bytes are there already. The piece is then a [delta](crate::delta) whose
-//! base is the receiver's outdated head.
+//! Each log entry says which bytes it changed. If the entries of an object, also [trimmed](crate::trimmed) ones, lead
+//! from the version in the receiver's store to the one that it needs, all other bytes are there already. The piece is
+//! then a [delta](crate::delta) whose base is the receiver's outdated head.
 
 use crate::Canary;
 use crate::Pg;
@@ -74,16 +74,22 @@ fn union(ranges: Vec<DirtyRange>) -> Vec<(u64, u64)> {
 }
 
 impl Pg {
-    /// Difference between version `need` of an object and version `have` of its head, if the log has all of it.
+    /// Difference between version `need` of an object and version `have` of its head, if all changes between are known.
     pub fn patch(&self, object: &ObjectKey, need: Version, have: Version) -> Option<Patch> {
         if have == Version::ZERO {
             return None;
         }
         let head = object.head();
+        if let Some(dirty) = self.trimmed.between(object, have, need) {
+            return Some(Patch { have, dirty: union(dirty.to_vec()) });
+        }
         let mut at = if object.snap == SnapId::HEAD { need } else { self.cloned_version(object, need)? };
         let mut dirty = Vec::new();
         while at != have {
-            let entry = self.log.get(at)?;
+            let Some(entry) = self.log.get(at) else {
+                dirty.extend(self.trimmed.between(&head, have, at)?);
+                break;
+            };
             // The object shares blocks with such a clone, which moves first and is the better base.
             let is_kept = |clone| self.log.object_version(clone) != Some(Version::ZERO);
             let is_step = entry.kind == EntryKind::Modify && entry.object == head && entry.prior_version < at;

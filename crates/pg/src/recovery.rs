@@ -438,7 +438,10 @@ impl Pg {
         from: Progress,
     ) {
         let peers = targets.iter().filter_map(|osd| self.peering.peers.get(osd));
-        let mut heads = peers.clone().map(|peer| outdated_head(&peer.missing, &object));
+        let mut heads = targets.iter().filter_map(|osd| {
+            let missed = outdated_head(&self.peering.peers.get(osd)?.missing, &object);
+            Some(self.backfill.outdated_head(*osd, &object).unwrap_or(missed))
+        });
         let have = heads.next().filter(|have| heads.all(|other| other == *have));
         let patch = have.and_then(|have| self.patch(&object, version, have));
         let step_bytes = peers.map(|peer| peer.step_bytes).min().unwrap_or(u32::MAX);

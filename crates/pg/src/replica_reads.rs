@@ -7,6 +7,7 @@ use crate::Canary;
 use crate::effect::{Effect, Reply, StoreChange};
 use crate::event::{ClientOp, OpId, OpKind, Outcome, PersistToken, Timer};
 use crate::message::Body;
+use crate::passing::{Reach, overlap};
 use crate::version::Version;
 use crate::{Pg, State};
 use cairn_core::Steady;
@@ -26,8 +27,8 @@ pub struct Confirmation {
     pub committed_to: Version,
 }
 
-/// Reads from replicas in one interval. No version of an object has changed since a read here arrived: a change
-/// sends the read to the primary.
+/// Reads from replicas in one interval. Nothing that a read here depends on has changed since it arrived: such a
+/// change sends the read to the primary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplicaReads {
     /// Reads with the time at which they go to the primary.
@@ -48,8 +49,9 @@ impl ReplicaReads {
         !self.waiting.is_empty() || !self.wanted.is_empty()
     }
 
-    pub fn is_reading(&self, object: &crate::ObjectKey) -> bool {
-        !self.executing.is_empty() && self.executing.values().any(|op| op.object == *object)
+    pub fn is_reading(&self, object: &crate::ObjectKey, reach: Reach) -> bool {
+        !self.executing.is_empty()
+            && self.executing.values().any(|op| overlap(op.reach, reach) && op.object == *object)
     }
 
     /// Ends an execution. Returns false if it has become void.
@@ -100,7 +102,7 @@ impl Pg {
         let begins = self.takes_replica_read(op)
             && self.leases.is_readable(self.now)
             && self.timers.contains_key(&Timer::Lease)
-            && self.log.newest_of(&op.object).is_none_or(|entry| entry.version <= self.info.committed_to)
+            && self.uncommitted_for(op).is_none()
             && op.epoch <= self.replica_reads.confirmed
             && self.log.head().epoch <= self.epoch();
         if begins {
@@ -111,7 +113,7 @@ impl Pg {
     }
 
     fn try_replica_read(&mut self, op: ClientOp, until: Steady) {
-        let newest = self.log.newest_of(&op.object).map_or(Version::ZERO, |entry| entry.version);
+        let newest = self.uncommitted_for(&op).unwrap_or(Version::ZERO);
         let is_committed = newest <= self.info.committed_to || Canary::ReplicaReadsUncommitted.is_on();
         let is_fenced = op.epoch <= self.replica_reads.confirmed || Canary::ReplicaReadsBeforeFence.is_on();
         // The primary may have deleted the clones of a snapshot that an older map still has.
@@ -145,7 +147,7 @@ impl Pg {
             return;
         }
         match (outcome, self.primary()) {
-            // The lease covered the start of the execution, and the object has not changed since.
+            // The lease covered the start of the execution, and what it has read has not changed since.
             (Outcome::Answer(bytes), _) => return self.reply_done(id, bytes),
             (Outcome::Unreadable { object, .. }, Some(primary)) => self.send(primary, Body::Suspect(object)),
             _ => {}
@@ -166,12 +168,18 @@ impl Pg {
     }
 
     /// Ends the reads that a transaction concerns. `repairs`: it changes the missing set.
-    pub(crate) fn void_replica_reads(&mut self, token: PersistToken, changes: &[StoreChange], repairs: bool) {
+    pub(crate) fn void_replica_reads(
+        &mut self,
+        token: PersistToken,
+        (changes, reach): (&[StoreChange], Reach),
+        repairs: bool,
+    ) {
         if repairs {
             self.replica_reads.repaired_by = Some(token);
         }
         self.end_replica_reads(|op| {
-            repairs || changes.iter().flat_map(StoreChange::changed).any(|object| object.head() == op.object)
+            let mut changed = changes.iter().flat_map(StoreChange::changed);
+            repairs || overlap(op.reach, reach) && changed.any(|object| object.head() == op.object)
         });
     }
 

@@ -8,6 +8,7 @@ use crate::log::{EntryKind, EntryNote, LogEntry};
 use crate::message::Body;
 use crate::missed::REVERT_LEVEL;
 use crate::missing::{MissingItem, MissingSet};
+use crate::passing::{Reach, overlap};
 use crate::removal::only_deleted;
 use crate::state::State;
 use crate::version::Version;
@@ -36,6 +37,7 @@ struct InFlight {
     first: Version,
     last: Version,
     object: ObjectKey,
+    reach: Reach,
     waiting: SmallVec<OsdId, 4>,
     /// Operations to be answered: the first arrival, and resends that came meanwhile.
     ops: SmallVec<OpId, 1>,
@@ -70,6 +72,11 @@ impl Replication {
         in_flight.ops.push(op);
         self.arrivals += 1;
         true
+    }
+
+    /// Whether a change in flight concerns a read.
+    pub fn overlaps(&self, read: &ClientOp) -> bool {
+        self.in_flight.iter().any(|change| overlap(change.reach, read.reach) && change.object == read.object)
     }
 
     /// Number of operations that wait until copies are durable.
@@ -179,7 +186,13 @@ impl Pg {
             let payload = payload.clone().filter(|_| within);
             self.send(osd, Body::RepOp { follows, entries, payload, trim_to, committed_to });
         }
-        self.await_copies(id, object, first..=last, waiting, result);
+        self.await_copies(
+            id,
+            (object, entries.last().and_then(LogEntry::reach)),
+            first..=last,
+            waiting,
+            result,
+        );
         let mut draft = Draft::default();
         draft.then.push(OnDurable::Committed(last));
         self.summarize_before_trim(trim_to);
@@ -190,7 +203,7 @@ impl Pg {
     pub(crate) fn await_copies(
         &mut self,
         id: OpId,
-        object: &ObjectKey,
+        (object, reach): (&ObjectKey, Reach),
         entries: RangeInclusive<Version>,
         mut waiting: SmallVec<OsdId, 4>,
         result: Bytes,
@@ -201,7 +214,7 @@ impl Pg {
         self.ops.began_write(object);
         let ((first, last), ops, object) = (entries.into_inner(), SmallVec::from([id]), object.clone());
         self.replication.arrivals += 1;
-        self.replication.in_flight.push_back(InFlight { first, last, object, waiting, ops, result });
+        self.replication.in_flight.push_back(InFlight { first, last, object, reach, waiting, ops, result });
     }
 
     /// Other copies that receive changes of the object with their payload.
@@ -263,6 +276,7 @@ impl Pg {
                 first,
                 last: first,
                 object,
+                reach: None,
                 waiting,
                 ops: SmallVec::new(),
                 result: entry.result.clone(),
@@ -342,6 +356,7 @@ impl Pg {
             let waiting = if forgets { BTreeSet::new() } else { self.ops.requests() };
             draft.requests = self.requests.on_trim(&self.log, to, clock_ms, &limits, &waiting);
         }
+        self.note_trimmed(to);
         self.log.trim(to);
         draft.log.trim_to = Some(to);
     }

@@ -65,7 +65,7 @@ pub(crate) fn set(canary: Option<Canary>) {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 59] = [
+    pub const ALL: [(&'static str, Canary); 60] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -111,6 +111,7 @@ impl Canary {
         ("blind-monitors", Canary::BlindMonitors),
         ("keep-stalled-link", Canary::Pg(Group::KeepStalledLink)),
         ("stale-handle", Canary::Pg(Group::StaleHandle)),
+        ("overlapping-read-passes", Canary::Pg(Group::OverlappingReadPasses)),
         ("commit-after-k-shards", Canary::Coding(Coding::CommitAfterKShards)),
         ("drop-before-commit", Canary::Coding(Coding::DropBeforeCommit)),
         ("drop-what-a-clone-names", Canary::Coding(Coding::DropWhatACloneNames)),

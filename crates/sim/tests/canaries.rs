@@ -83,6 +83,7 @@ canaries! {
     blind_monitors: "blind-monitors", 6;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
+    overlapping_read_passes: "overlapping-read-passes", 1;
     commit_after_k_shards: "commit-after-k-shards", 8;
     drop_before_commit: "drop-before-commit", 19;
     drop_what_a_clone_names: "drop-what-a-clone-names", 9;

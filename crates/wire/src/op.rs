@@ -99,6 +99,24 @@ impl OpRequest {
             .iter()
             .all(|op| matches!(op.kind, OpKind::Read { .. } | OpKind::SparseRead { .. } | OpKind::Stat))
     }
+
+    /// The whole blocks around the one range of a head that the request reads or writes, if it does nothing else. A read
+    /// and a write need no order unless these overlap.
+    #[inline]
+    pub fn blocks(&self) -> Option<std::ops::Range<u64>> {
+        let (last, others) = self.ops.split_last()?;
+        let is_preamble = |op: &Op| matches!(op.kind, OpKind::Stat | OpKind::SetAllocHint { .. });
+        let (offset, len) = match last.kind {
+            OpKind::Read { offset, len } | OpKind::SparseRead { offset, len } if others.is_empty() => {
+                (offset, len)
+            }
+            OpKind::Write { offset, len } if others.iter().all(is_preamble) => (offset, len),
+            _ => return None,
+        };
+        let (block, end) = (crate::BLOCK_LEN as u64, offset.saturating_add(len));
+        let is_plain = self.object.snap == SnapId::HEAD && len > 0 && end <= OBJECT_LEN_MAX;
+        is_plain.then(|| offset / block * block..end.next_multiple_of(block))
+    }
 }
 
 /// Option bits of a request.

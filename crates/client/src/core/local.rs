@@ -1,7 +1,7 @@
 //! Local reads: a read goes to the replica on the client's machine, and to the primary if that one refuses.
 //!
-//! Only the primary orders reads among other requests. So an object is read locally only while all its unanswered
-//! requests are plain reads.
+//! Only the primary orders reads among other requests. So a range is read locally only while no unanswered request
+//! may change it.
 
 use super::ops::{Route, State};
 use super::target::Target;
@@ -40,19 +40,18 @@ impl<C> Objecter<C> {
 
     /// Connection to the local replica, if the request should go there. No read waits for that connection.
     pub(super) fn local_session(&mut self, tid: u64, target: &Target) -> Option<ConnId> {
-        let key = self.ops.get(&tid).filter(|op| op.route == Route::Any)?.stall_key();
+        let read = self.ops.get(&tid).filter(|op| op.route == Route::Any)?;
         let (osd, addr) = self.local_replica(target)?;
-        if self.ops.values().any(|op| op.route == Route::Ordered && op.stall_key() == key) {
+        if self.ops.values().any(|op| op.route == Route::Ordered && op.overlaps(read)) {
             return None;
         }
         self.session(osd, addr)
     }
 
-    /// Sends the local reads of an object to the primary, so that the new request `tid` cannot overtake them.
+    /// Sends the local reads that the new request `tid` concerns to the primary, so that it cannot overtake them.
     pub(super) fn recall_local_reads(&mut self, tid: u64) {
         let Some(new) = self.ops.get(&tid).filter(|op| op.route == Route::Ordered) else { return };
-        let key = new.stall_key();
-        let reads = self.ops.iter().filter(|(_, op)| op.is_local() && op.stall_key() == key);
+        let reads = self.ops.iter().filter(|(_, op)| op.is_local() && op.overlaps(new));
         let reads: Vec<u64> = reads.map(|(tid, _)| *tid).collect();
         reads.into_iter().for_each(|tid| self.read_from_primary(tid));
     }

@@ -72,6 +72,13 @@ impl<C> Pending<C> {
         (self.request.object.pool, self.request.object.hash)
     }
 
+    /// Whether the primary has to order the two, because they may have bytes in common.
+    pub(super) fn overlaps(&self, other: &Pending<C>) -> bool {
+        self.stall_key() == other.stall_key()
+            && (self.request.blocks().zip(other.request.blocks()))
+                .is_none_or(|(own, other)| own.start < other.end && other.start < own.end)
+    }
+
     /// Returns whether it was last sent to a replica.
     pub(super) fn is_local(&self) -> bool {
         self.request.flags.contains(OpFlags::REPLICA_READ)

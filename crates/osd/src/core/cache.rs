@@ -18,6 +18,9 @@ struct Entry {
     is_used: bool,
 }
 
+/// Memory of an entry beside its state: its name, and its share of both maps. In bytes.
+const ENTRY_BYTES: usize = 320;
+
 /// The entries of a group by the hash of their objects, which is almost always unique.
 type Entries = BTreeMap<u32, SmallVec<Entry, 1>>;
 
@@ -31,15 +34,11 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The key of an object, if that is cached. It is a head then.
-    pub fn key(&self, pgid: PgId, object: &ObjectId) -> Option<ObjectKey> {
-        self.pgs
-            .get(&pgid)?
-            .get(&object.hash)?
-            .iter()
-            .map(|entry| &entry.object)
-            .find(|key| key.is_of(object))
-            .cloned()
+    /// The key and the state of an object, if that is cached. It is a head then. This does not count as a use.
+    pub fn peek(&self, pgid: PgId, object: &ObjectId) -> Option<(&ObjectKey, &ObjectState)> {
+        let entry =
+            self.pgs.get(&pgid)?.get(&object.hash)?.iter().find(|entry| entry.object.is_of(object))?;
+        Some((&entry.object, &entry.state))
     }
 
     /// The state of an object. A change must keep its [`ObjectState::memory_bytes`].
@@ -63,6 +62,7 @@ impl Cache {
             entry.state = state;
             return;
         }
+        self.bytes += ENTRY_BYTES;
         self.next_stamp += 1;
         let stamp = self.next_stamp;
         same_hash.push(Entry { object: object.clone(), state, stamp, is_used: false });
@@ -80,7 +80,7 @@ impl Cache {
         if same_hash.is_empty() {
             group.remove(&object.hash);
         }
-        self.bytes -= entry.state.memory_bytes();
+        self.bytes -= ENTRY_BYTES + entry.state.memory_bytes();
         self.by_use.remove(&entry.stamp);
         if group.is_empty() {
             self.pgs.remove(&pgid);
@@ -90,7 +90,7 @@ impl Cache {
 
     pub fn remove_pg(&mut self, pgid: PgId) {
         for entry in self.pgs.remove(&pgid).unwrap_or_default().into_values().flatten() {
-            self.bytes -= entry.state.memory_bytes();
+            self.bytes -= ENTRY_BYTES + entry.state.memory_bytes();
             self.by_use.remove(&entry.stamp);
         }
     }
@@ -136,7 +136,7 @@ mod tests {
         for name in ["a", "b", "c"] {
             cache.put(pg, &key(name), ObjectState::absent());
         }
-        let one = ObjectState::absent().memory_bytes();
+        let one = ENTRY_BYTES + ObjectState::absent().memory_bytes();
         assert!(cache.get(pg, &key("b")).is_some());
         cache.shrink(2 * one, |_, object| *object == key("a"));
         assert!(cache.get(pg, &key("a")).is_some() && cache.get(pg, &key("c")).is_none());

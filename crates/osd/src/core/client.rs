@@ -1,5 +1,6 @@
 //! Clients: admission of their requests, and replies.
 
+use super::reach::reach;
 use super::rights::{access_for, is_link_of_own_clone};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
@@ -7,7 +8,7 @@ use crate::object::{ObjectState, Sender, WatchChange, kind_of};
 use crate::sorted_map::SortedMap;
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
-use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reply};
+use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reach, Reply};
 use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
@@ -130,6 +131,8 @@ pub(super) struct Op {
     pub pgid: PgId,
     pub object: ObjectKey,
     pub kind: Kind,
+    /// What its group has assumed for the execution.
+    pub reach: Reach,
     pub arrived_us: u64,
     /// Known data of the object during the execution.
     pub view: super::execute::LazyView,
@@ -267,11 +270,12 @@ impl Osd {
             self.clients.waiting.push_back((conn, request, payload));
             return;
         }
-        let known = self.cache.key(request.pg, &request.object);
+        let (known, state) = self.cache.peek(request.pg, &request.object).unzip();
         let (kind, sender) = match self.admit(conn, &request, known.is_some()) {
             Ok(admitted) => admitted,
             Err((code, epoch)) => return self.refuse(conn, &request, code, epoch),
         };
+        let (known, reach) = (known.cloned(), reach(&request, kind, state));
         let Some(request) = self.unfound_request(conn, request, &sender) else { return };
         let Some(mut request) = self.scrub_request(conn, request) else { return };
         if request.flags.contains(OpFlags::BULK) && self.code_for_bulk_writes(request.pg).is_none() {
@@ -287,7 +291,8 @@ impl Osd {
         }
         let (pgid, is_for_replica) =
             (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_simple_read());
-        let op = self.register_as((Some(kind), known), Some(conn), request, payload, sender);
+        let op =
+            ClientOp { reach, ..self.register_as((Some(kind), known), Some(conn), request, payload, sender) };
         if !self.start_fast_path(pgid, &op, is_for_replica) {
             self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
         }
@@ -306,7 +311,7 @@ impl Osd {
     /// Checks whether a request can be handled here and now. The error is the code and epoch to reply with.
     /// The hash of an object that `is_known` was checked before.
     fn admit(
-        &mut self,
+        &self,
         conn: ConnId,
         request: &OpRequest,
         is_known: bool,
@@ -420,6 +425,7 @@ impl Osd {
             pgid: request.pg,
             object: object.clone(),
             kind,
+            reach: None,
             request,
             payload,
             load,
@@ -440,6 +446,7 @@ impl Osd {
             age_ms: op.request.age_ms,
             object,
             kind: op.kind,
+            reach: None,
         };
         if conn.is_some() {
             self.heard_of_client();

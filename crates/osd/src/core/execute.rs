@@ -14,7 +14,7 @@ use crate::object::{
 use bytes::Bytes;
 use cairn_pg::{
     Blob, Canary, EntryNote, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, OpKind as Kind,
-    Outcome, PgTransaction, Position, ReadToken, StoreChange, Version,
+    Outcome, PgTransaction, Position, Reach, ReadToken, StoreChange, Version,
 };
 use cairn_types::{ObjectId, PgId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput, OpRequest, OpResult};
@@ -121,8 +121,9 @@ impl Osd {
     }
 
     /// Executes an operation that the group has released.
-    pub(super) fn execute(&mut self, id: OpId) {
+    pub(super) fn execute(&mut self, id: OpId, reach: Reach) {
         let Some(op) = self.ops.get_mut(&id) else { return };
+        op.reach = reach;
         let snap = op.request.object.snap;
         self.coding.forget(id);
         *op.view = if op.conn.is_none() && snap != SnapId::HEAD {
@@ -154,6 +155,9 @@ impl Osd {
         let is_removed = |snap| removed.is_some_and(|removed| removed.contains(snap));
         if op.conn.is_some() && snaps_of(&op.request).into_iter().any(is_removed) {
             return self.executed_without_change(id, ErrorCode::NODATA, Vec::new());
+        }
+        if self.reaches_further(id) {
+            return self.executed(id, Outcome::ReachesFurther);
         }
         if is_listing(&op.request) {
             return self.list(id);
@@ -350,7 +354,8 @@ impl Osd {
                 .any(|need| matches!(need, ReadNeeded::Version { .. } | ReadNeeded::Changes { .. }));
         // If these waited, small writes to one object would become durable one after the other.
         let only_checks = needed.iter().all(|need| matches!(need, ReadNeeded::Intact { .. }));
-        if !only_checks && group.is_unstable(&op.object)
+        let passes = op.kind == Kind::Read && op.reach.is_some();
+        if !only_checks && !passes && group.is_unstable(&op.object)
             || is_of_versions && group.has_unstable_version(&op.object)
         {
             group.wait(&op.object, id);
@@ -464,8 +469,10 @@ impl Osd {
             return self.executed(id, Outcome::Lacks(lacking.clone()));
         }
         let (pgid, object) = (op.pgid, op.object.clone());
-        let is_of_head = op.request.object.snap == SnapId::HEAD;
-        if let Some(state) = op.view.state().filter(|_| !had_state && is_of_head).cloned() {
+        let (is_of_head, is_alone) = (op.request.object.snap == SnapId::HEAD, op.reach.is_none());
+        if let Some(state) = op.view.state().filter(|_| !had_state && is_of_head).cloned()
+            && (is_alone || self.is_newest(pgid, &object, &state))
+        {
             if self.leads(pgid) {
                 self.sync_watches(pgid, &object, &state);
             }

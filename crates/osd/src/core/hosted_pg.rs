@@ -22,14 +22,14 @@ const NEWEST_MAX: usize = 32;
 /// `unstable` makes reads of the store safe. An object is in it from the moment a transaction that changes it
 /// is handed to the store until that transaction is durable. The store's answers reflect at least what was
 /// durable when it was asked. So an execution queries an object only while it is not in `unstable`, and waits
-/// until then. Only the check of a partial block does not wait, because it returns no data.
+/// until then. Only the check of a partial block does not wait, because it returns no data, and a read with a
+/// reach, because the group releases it only beside changes of other bytes.
 ///
 /// Blind writes need only the object's state, which the cache has as the last execution left it, so they do
 /// not wait. The cache never evicts an object that is in `unstable`. It lacks one that takes blocks of a clone.
 ///
 /// While an execution runs, the group releases no other change of its object: one write at a time, no write
-/// beside a read, and nothing that is being recovered. So all answers to one execution reflect the same
-/// moment.
+/// beside a read that it overlaps, and nothing that is being recovered. So all answers to one execution agree.
 ///
 /// A change of interval voids executions and drops the cache, but `unstable` stays.
 #[derive(Clone, Debug)]

@@ -50,6 +50,7 @@ mod pace;
 mod past;
 mod peers;
 mod pgs;
+mod reach;
 mod report;
 mod reserve;
 mod rights;

@@ -115,7 +115,7 @@ impl Osd {
                 }
                 _ => self.send_to_pg(pgid, to, message),
             },
-            PgEffect::Execute(op) => self.execute(op.id),
+            PgEffect::Execute(op) => self.execute(op.id, op.reach),
             PgEffect::Reply { op, reply } => self.pg_replied(op, reply),
             PgEffect::Monitor(MonitorRequest::UpThru(epoch)) => {
                 self.pending_requests.up_thru = self.pending_requests.up_thru.max(Some(epoch));

@@ -133,3 +133,26 @@ fn an_outdated_replica_gets_only_the_blocks_that_it_missed() {
         assert_eq!(blocks_to_catch_up(&mut world, AWAY, |_| {}), 12 * blocks, "{snapshots} snapshots");
     }
 }
+
+#[test]
+fn a_replica_that_has_missed_more_than_the_log_holds_gets_only_the_blocks_that_it_missed() {
+    for has_snapshot in [false, true] {
+        let mut world = World::new(1, 3);
+        (world.config.pg.log_min_entries, world.config.pg.log_max_entries) = (8, 16);
+        world.start_all();
+        let names: Vec<String> = (0..12).map(|n| format!("o{n}")).collect();
+        names.iter().for_each(|name| drop(world.write(1, name, 0, &vec![1; 32 * BLOCK as usize])));
+        stop(&mut world, AWAY);
+        for round in 0..40 {
+            if has_snapshot && round == 1 {
+                world.take_snapshot();
+            }
+            let block = if round == 0 { 3 } else { 20 };
+            names
+                .iter()
+                .for_each(|name| drop(world.write(1, name, block * BLOCK, &[round + 2; BLOCK as usize])));
+        }
+        assert_eq!(blocks_to_catch_up(&mut world, AWAY, |_| {}), 12 * 2, "snapshot: {has_snapshot}");
+        assert!(world.queries.iter().any(|query| matches!(query, Query::List { .. })), "it was a backfill");
+    }
+}

@@ -9,6 +9,7 @@ mod local_reads;
 mod loss;
 mod networks;
 mod pace;
+mod passing;
 mod refill;
 mod reserve;
 mod scrub;

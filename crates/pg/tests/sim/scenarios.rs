@@ -171,7 +171,16 @@ fn a_read_that_lacks_an_object_on_another_copy_waits_for_it() {
         };
         let (id, request) = (OpId(u64::MAX), RequestId { client: 9, incarnation: 0, tid: 1 });
         let (epoch, object, kind) = (world.authority.epoch(), read.clone(), OpKind::Read);
-        if executes(Event::Op(ClientOp { id, epoch, request, answered_below: 1, age_ms: 0, object, kind })) {
+        if executes(Event::Op(ClientOp {
+            id,
+            epoch,
+            request,
+            reach: None,
+            answered_below: 1,
+            age_ms: 0,
+            object,
+            kind,
+        })) {
             assert!(!executes(Event::Executed { op: id, outcome: Outcome::Lacks(lacking) }));
             return;
         }

@@ -31,12 +31,13 @@ impl Osd {
         is_for_replica: bool,
     ) -> Option<()> {
         self.may_take_fast_path().then_some(())?;
-        let (op, group) = (self.ops.get(&ordered.id)?, self.pgs.get_mut(&pgid)?);
+        let (op, group) = (self.ops.get_mut(&ordered.id)?, self.pgs.get_mut(&pgid)?);
         let state = self.cache.get(pgid, &op.object)?;
         let (offset, len) = range(op, state)?;
-        if group.is_unstable(&op.object) || !group.pg.begin_fast_read(self.now, ordered, is_for_replica) {
+        if ordered.reach.is_none() || !group.pg.begin_fast_read(self.now, ordered, is_for_replica) {
             return None;
         }
+        op.reach = ordered.reach;
         let needed = [ReadNeeded::Data { offset, len }].into();
         let query = Query::Reads { object: op.object.clone(), needed };
         let asked = Asked::FastRead {

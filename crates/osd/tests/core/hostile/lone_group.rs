@@ -131,6 +131,7 @@ impl LoneGroup {
         let RequestId { client, incarnation, tid } = request.request;
         let tid = if rng.one_in(3) { tid } else { self.next_op };
         ClientOp {
+            reach: None,
             id: OpId(self.next_op),
             epoch: if rng.one_in(8) {
                 Epoch(rng.below(u64::from(self.epoch.0) + 1) as u32)

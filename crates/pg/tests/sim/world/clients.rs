@@ -92,6 +92,7 @@ impl World {
             age_ms: 0,
             object,
             kind: OpKind::ReadWrite,
+            reach: None,
         };
         self.drive(first, Event::DeleteUnfound { op, objects, result: Bytes::from_static(b"ok") });
     }
@@ -153,6 +154,7 @@ impl World {
                 Action::Append(_) => OpKind::ReadWrite,
                 Action::Delete => OpKind::Removal,
             },
+            reach: None,
         };
         let life = self.nodes[&to].life;
         let twice = if self.rng.one_in(15) { 2 } else { 1 };
