@@ -419,6 +419,10 @@ impl ObjectIo for Pool {
         self.client.map().is_some_and(|map| map.ceph_since.is_some())
     }
 
+    fn osds_up(&self) -> usize {
+        self.client.map().map_or(1, |map| map.osds.values().filter(|osd| osd.up).count())
+    }
+
     fn pool_ids(&self) -> Vec<PoolId> {
         self.client.map().iter().flat_map(|map| map.pools.keys().copied()).collect()
     }

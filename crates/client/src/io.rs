@@ -190,6 +190,11 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Number of OSDs that are up.
+    fn osds_up(&self) -> usize {
+        1
+    }
+
     /// This process in words by which an operator finds it, for other clients of its images.
     fn process(&self) -> String {
         String::new()

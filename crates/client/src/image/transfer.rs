@@ -1,19 +1,20 @@
 //! Import and export of whole images from and to files and pipes.
 
+use super::data::all_ended;
 use super::layout::data_ranges;
 use super::{Image, ImageError, Piece};
 use crate::io::ObjectIo;
 use bytes::{Bytes, BytesMut};
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use std::io;
+use std::ops::Range;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 /// Size in bytes of one read from the source or the image.
 pub const CHUNK_LEN: usize = 1 << 20;
-/// Number of chunks written concurrently. Writes to the same object wait for each other. More of them only
-/// slow down OSDs that share a disk (`docs/benchmarks.md`).
-pub const WRITES_AT_A_TIME: usize = 4;
+/// Most chunks that are written concurrently: 64 MiB of memory.
+const WRITES_MAX: usize = 64;
 /// Number of chunks read concurrently: 16 MiB of memory, enough to keep every OSD busy.
 pub const READS_AT_A_TIME: usize = 16;
 /// Number of objects whose existence is checked before any of them is read: 4 GiB with objects of 4 MiB.
@@ -103,7 +104,7 @@ pub async fn import<I: ObjectIo>(
     });
     // Without the box, the compiler cannot prove that this function's future is `Send`.
     let mut writes =
-        chunks.map_ok(|chunk| write_chunk(image, chunk)).try_buffer_unordered(WRITES_AT_A_TIME).boxed();
+        chunks.map_ok(|chunk| write_chunk(image, chunk)).try_buffer_unordered(image.bulk_writes()).boxed();
     let mut done = 0;
     while let Some(end) = writes.try_next().await? {
         done = end.max(done);
@@ -119,10 +120,17 @@ async fn write_chunk<I: ObjectIo>(image: &Image<I>, chunk: Chunk) -> Result<u64,
     if end > image.size() {
         return Err(ImageError::OutOfRange { size: image.size() });
     }
-    for range in data_ranges(&data) {
-        image.write_bulk(offset + range.start as u64, data.slice(range)).await?;
+    let write = |range: Range<usize>| image.write_bulk(offset + range.start as u64, data.slice(range));
+    let writes: FuturesUnordered<_> = data_ranges(&data).into_iter().map(write).collect();
+    all_ended(writes).await.map(|()| end)
+}
+
+impl<I: ObjectIo> Image<I> {
+    /// Number of calls of [`Image::write_bulk`] with 1 MiB each that keep the cluster busy: an object of 4 MiB for each
+    /// OSD. More would only delay other clients.
+    pub fn bulk_writes(&self) -> usize {
+        (4 * self.inner.data.osds_up()).clamp(4, WRITES_MAX)
     }
-    Ok(end)
 }
 
 /// Destination for an image's data.

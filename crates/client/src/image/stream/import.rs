@@ -5,7 +5,7 @@ use super::super::catalog;
 use super::super::filling::SNAPS_MAX;
 use super::super::layout::data_ranges;
 use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK};
-use super::super::transfer::{CHUNK_LEN, WRITES_AT_A_TIME};
+use super::super::transfer::CHUNK_LEN;
 use super::read::{DiffReader, Stream};
 use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, ImportNote, StreamError, Version, origin, tag};
 use crate::image::{
@@ -189,7 +189,7 @@ async fn apply<I: ObjectIo, R: AsyncRead + Unpin + Send>(
     progress: &impl Progress,
 ) -> Result<(), StreamError> {
     let mut writes = FuturesUnordered::new();
-    let mut reached = 0;
+    let (mut reached, at_a_time) = (0, image.bulk_writes());
     while let Some(range) = diff.next().await? {
         if range.offset < reached {
             // Only ranges that follow each other certainly do not overlap.
@@ -200,7 +200,7 @@ async fn apply<I: ObjectIo, R: AsyncRead + Unpin + Send>(
         while offset < end {
             let data = if range.has_data { Some(diff.data(CHUNK_LEN).await?) } else { None };
             let len = data.as_ref().map_or(end - offset, |data| data.len() as u64);
-            if writes.len() == WRITES_AT_A_TIME {
+            if writes.len() >= at_a_time {
                 writes.try_next().await?;
             }
             writes.push(write(image, offset, len, data, is_empty));
