@@ -89,6 +89,8 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("lock", "list_locks", ""),
     ("cairn", "lost_get", ""),
     ("cairn", "lost_set", "1qq"),
+    ("cairn", "gaps_get", ""),
+    ("cairn", "gaps_fill", "bqqq"),
     ("rbd", "create", "qbqs"),
     ("rbd", "set_size", "q"),
     ("rbd", "set_features", "qq"),

@@ -9,5 +9,7 @@ cairn_types::canaries! {
         MapOutlivesLease,
         /// Objects count as marked ahead after the stored map has lost these marks.
         AheadOutlivesMap,
+        /// A flatten takes an object with gaps for a complete one.
+        FlattenLeavesGaps,
     }
 }

@@ -12,6 +12,7 @@ use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
 use cairn_types::{Epoch, Fenced, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, Revert, ScrubStatus, Unfound};
+use cairn_wire::rbd::gaps::GAPS_LEVEL;
 use cairn_wire::{ErrorCode, Payload};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -417,6 +418,10 @@ impl ObjectIo for Pool {
 
     fn has_rbd_clients(&self) -> bool {
         self.client.map().is_some_and(|map| map.ceph_since.is_some())
+    }
+
+    fn may_have_gaps(&self) -> bool {
+        self.client.map().is_some_and(|map| map.ceph_since.is_none() && map.levels.cluster >= GAPS_LEVEL)
     }
 
     fn osds_up(&self) -> usize {

@@ -25,7 +25,7 @@ pub enum At {
     /// The current version. Before it is changed, it is preserved for all of these snapshots that are newer
     /// than its last change.
     Preserving(Arc<SnapContext>),
-    /// The object as it was at a snapshot, for reading only.
+    /// The object as it was at a snapshot. Only its gaps can be changed.
     Snap(SnapId),
 }
 
@@ -187,6 +187,11 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
 
     /// Returns whether the cluster speaks the Ceph protocol.
     fn has_rbd_clients(&self) -> bool {
+        false
+    }
+
+    /// Returns whether OSDs let a write to a clone copy only a part of its object.
+    fn may_have_gaps(&self) -> bool {
         false
     }
 

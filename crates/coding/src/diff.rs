@@ -5,24 +5,10 @@ use crate::reader::Reader;
 use crate::stripe::{chunk_range, widen};
 use crate::task::{Context, Error, Result};
 use crate::{Canary, Coded};
-use cairn_types::{ObjectKey, subtract};
+use cairn_types::{ObjectKey, subtract, union};
 
 /// Pairs of offset and length, ascending and without overlap.
 pub type Ranges = Vec<(u64, u64)>;
-
-/// The bytes that are in either list.
-pub fn union(one: &[(u64, u64)], other: &[(u64, u64)]) -> Ranges {
-    let mut all = [one, other].concat();
-    all.sort_unstable();
-    all.dedup_by(|next, last| {
-        let joins = next.0 <= last.0 + last.1;
-        if joins {
-            last.1 = last.1.max(next.0 + next.1 - last.0);
-        }
-        joins
-    });
-    all
-}
 
 /// Blocks of which both versions have the same sectors coded, with the same content.
 pub(crate) async fn same_blocks(

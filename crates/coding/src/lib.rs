@@ -38,7 +38,7 @@ mod unfold;
 pub use blocks::{BLOCK, BlockSet, Blocks};
 pub use coded::{Coded, Generation, SECTOR};
 pub use count::Count;
-pub use diff::{Ranges, correct_diff, union};
+pub use diff::{Ranges, correct_diff};
 pub use fold::write_shards;
 pub use garbage::{make_room, release};
 pub use listing::fill_targets;

@@ -2,6 +2,7 @@
 
 use crate::shape::Profile;
 use cairn_balance::Canary as Balancer;
+use cairn_client::Canary as Image;
 use cairn_coding::Canary as Coding;
 use cairn_mon::Canary as Mon;
 use cairn_paxos::Canary as Log;
@@ -38,6 +39,8 @@ pub enum Canary {
     BlindMonitors,
     /// A bug in erasure coding.
     Coding(Coding),
+    /// A bug in every open image.
+    Image(Image),
 }
 
 /// Switches `canary` on in this thread, and all others off.
@@ -48,12 +51,14 @@ pub(crate) fn set(canary: Option<Canary>) {
     Mon::set(None);
     Coding::set(None);
     Balancer::set(None);
+    Image::set(None);
     match canary {
         Some(Canary::Pg(bug)) => Group::set(Some(bug)),
         Some(Canary::Store(bug)) => Store::set(Some(bug)),
         Some(Canary::Paxos(bug)) => Log::set(Some(bug)),
         Some(Canary::Placement(bug)) => Mon::set(Some(bug)),
         Some(Canary::Coding(bug)) => Coding::set(Some(bug)),
+        Some(Canary::Image(bug)) => Image::set(Some(bug)),
         Some(Canary::NoHysteresis) => Balancer::set(Some(Balancer::NoHysteresis)),
         _ => {}
     }
@@ -65,7 +70,7 @@ pub(crate) fn set(canary: Option<Canary>) {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 60] = [
+    pub const ALL: [(&'static str, Canary); 62] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -126,6 +131,8 @@ impl Canary {
         ("discard-keeps-bit", Canary::Coding(Coding::DiscardKeepsBit)),
         ("patch-in-place", Canary::Coding(Coding::PatchInPlace)),
         ("holders-not-inherited", Canary::Placement(Mon::HoldersNotInherited)),
+        ("map-outlives-lock", Canary::Image(Image::MapOutlivesLock)),
+        ("flatten-leaves-gaps", Canary::Image(Image::FlattenLeavesGaps)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -140,6 +147,7 @@ impl Canary {
             Canary::Paxos(_) | Canary::EndMonEarly => Profile::Monitors,
             Canary::TakeLockWithoutBlocklist
             | Canary::TakeLockWithOldMap
+            | Canary::Image(_)
             | Canary::Store(Store::EarlySharedFree | Store::WrongOverlap)
             | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,

@@ -98,4 +98,6 @@ canaries! {
     discard_keeps_bit: "discard-keeps-bit", 5;
     patch_in_place: "patch-in-place", 19;
     holders_not_inherited: "holders-not-inherited", 4;
+    map_outlives_lock: "map-outlives-lock", 1;
+    flatten_leaves_gaps: "flatten-leaves-gaps", 1;
 }

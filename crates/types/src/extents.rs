@@ -18,6 +18,25 @@ pub fn subtract(ranges: &[(u64, u64)], others: &[(u64, u64)]) -> Vec<(u64, u64)>
     left
 }
 
+/// The bytes that are in either list.
+pub fn union(one: &[(u64, u64)], other: &[(u64, u64)]) -> Vec<(u64, u64)> {
+    let mut all = [one, other].concat();
+    all.sort_unstable();
+    all.dedup_by(|next, last| {
+        let joins = next.0 <= last.0 + last.1;
+        if joins {
+            last.1 = last.1.max(next.0 + next.1 - last.0);
+        }
+        joins
+    });
+    all
+}
+
+/// The bytes that are in both lists.
+pub fn intersect(one: &[(u64, u64)], other: &[(u64, u64)]) -> Vec<(u64, u64)> {
+    subtract(one, &subtract(one, other))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

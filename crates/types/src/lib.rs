@@ -41,7 +41,7 @@ pub use balance::{BalancerState, Movement};
 pub use build::Build;
 pub use digest::{Digest, IoRates, OsdStat, PgCounts, PgProblem, PoolStat};
 pub use entity::{EntityKind, EntityName, Fsid, ParseEntityNameError, ParseFsidError};
-pub use extents::subtract;
+pub use extents::{intersect, subtract, union};
 pub use health::{
     Health, HealthCheck, HealthCode, HealthStatus, ParseHealthCodeError, Severity, UnknownCode,
 };

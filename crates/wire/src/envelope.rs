@@ -60,6 +60,7 @@ error_codes! {
     NOSPC = -28, "no space left";
     ROFS = -30, "read-only";
     NODATA = -61, "no such attribute or key";
+    REMOTE = -66, "this part of a clone is still in its parent";
     OVERFLOW = -75, "value too large";
     RESTART = -85, "to be sent again with all snapshots";
     MSGSIZE = -90, "too much for one operation";

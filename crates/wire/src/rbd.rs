@@ -1,6 +1,7 @@
 //! Metadata of images, snapshots and clones as RBD stores it in the omap of an image's header. OSDs write it in
 //! the methods of the class `rbd`, and clients read it.
 
+pub mod gaps;
 pub mod object_map;
 
 use crate::ceph::{Malformed, Reader, Writer};

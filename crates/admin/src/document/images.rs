@@ -194,6 +194,7 @@ fn features(mut bits: u64) -> Vec<String> {
         (FEATURE_DEEP_FLATTEN, "deep-flatten"),
         (FEATURE_DATA_POOL, "data-pool"),
         (FEATURE_OPERATIONS, "operations"),
+        (image::FEATURE_PARTIAL_COPY_UP, "partial-copy-up"),
     ] {
         if bits & bit != 0 {
             names.push(name.to_owned());

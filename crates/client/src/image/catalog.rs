@@ -72,7 +72,7 @@ pub fn creator(id: &str) -> Option<u64> {
 /// # Errors
 /// If the name is invalid or already used, if the size is invalid, or if an operation fails.
 pub async fn create(io: &impl ObjectIo, name: &str, options: CreateOptions) -> Result<(), ImageError> {
-    create_as(io, name, options, call::create_header).await.map(drop)
+    create_as(io, name, options, 0, call::create_header).await.map(drop)
 }
 
 /// Creates an image that is yet to be filled, and opens it. Other clients cannot open it before
@@ -81,7 +81,7 @@ pub async fn create(io: &impl ObjectIo, name: &str, options: CreateOptions) -> R
 /// # Errors
 /// As for [`create`]; [`ImageError::InUse`] if another client is filling or removing an image with this name.
 pub async fn begin<I: ObjectIo>(io: &I, name: &str, options: CreateOptions) -> Result<Image<I>, ImageError> {
-    begin_header(io, name, options).await?;
+    begin_header(io, name, options, 0).await?;
     Image::open_any(io, name, OpenMode::ReadWrite(LockPolicy::Keep)).await
 }
 
@@ -90,11 +90,12 @@ pub(super) async fn begin_header<I: ObjectIo>(
     io: &I,
     name: &str,
     options: CreateOptions,
+    more_features: u64,
 ) -> Result<(String, Header), ImageError> {
-    match create_as(io, name, options, call::begin_header).await {
+    match create_as(io, name, options, more_features, call::begin_header).await {
         Err(ImageError::Unfinished { .. }) => {
             remove_if(io, name, id_of(io, name).await?, Which::Unfinished, |_, _| {}).await?;
-            create_as(io, name, options, call::begin_header).await
+            create_as(io, name, options, more_features, call::begin_header).await
         }
         created => created,
     }
@@ -104,6 +105,7 @@ async fn create_as(
     io: &impl ObjectIo,
     name: &str,
     options: CreateOptions,
+    more_features: u64,
     as_header: impl Fn(&Header) -> Op + Send + Sync,
 ) -> Result<(String, Header), ImageError> {
     check_name(name)?;
@@ -126,7 +128,7 @@ async fn create_as(
         size: options.size,
         order: options.order,
         // librbd's rollback relies on the copies that this feature makes.
-        features: FEATURES_DEFAULT | if io.has_rbd_clients() { FEATURE_DEEP_FLATTEN } else { 0 },
+        features: FEATURES_DEFAULT | if io.has_rbd_clients() { FEATURE_DEEP_FLATTEN } else { more_features },
         object_prefix: object_prefix(&id),
         is_unfinished: false,
         links: Links::default(),

@@ -7,7 +7,7 @@ use super::call::{self, Header, call, output, run, run_even_full, well_formed};
 use super::catalog::{CreateOptions, begin_header, directory, forget};
 use super::data::{Nested, all_ended};
 use super::error::ImageError;
-use super::names::{CHILDREN, DIRECTORY, UNFINISHED, data_object, header_object};
+use super::names::{CHILDREN, DIRECTORY, FEATURE_PARTIAL_COPY_UP, UNFINISHED, data_object, header_object};
 use super::notice::{Part, Task};
 use super::object_map::Mark;
 use super::places::place;
@@ -169,7 +169,8 @@ async fn clone_after<I: ObjectIo, T>(
     let (parent, metadata) = (header_object(&id), super::metadata(from, &id).await?);
     let spec =
         ParentSpec { pool: from.pool_id(), namespace: from.namespace().into(), image: id, snap: snap.id };
-    let (id, header) = begin_header(to, name, CreateOptions { size: snap.size, order }).await?;
+    let partial = if to.may_have_gaps() { FEATURE_PARTIAL_COPY_UP } else { 0 };
+    let (id, header) = begin_header(to, name, CreateOptions { size: snap.size, order }, partial).await?;
     let child = Child { pool: to.pool_id(), image: id.clone(), namespace: to.namespace().into() };
     let linked = async {
         let prepared = prepare.await?;
@@ -523,7 +524,7 @@ impl<I: ObjectIo> Inner<I> {
         Ok(Part { done, total })
     }
 
-    /// Copies objects from the parent, unless they exist. The caller has the lock.
+    /// Copies what objects lack from the parent. The caller has the lock.
     pub async fn copy_missing(&self, objects: Range<u64>, parent: &ParentLink<I>) -> Result<(), ImageError> {
         let write = self.writes.begin();
         let copies =
@@ -538,15 +539,26 @@ impl<I: ObjectIo> Inner<I> {
         let covered = (parent.overlap - object * object_len).min(object_len);
         let name = data_object(&self.object_prefix, object);
         loop {
-            match run(&self.data, &name, vec![OpKind::Stat.into()]).await {
-                Err(error) if error.is_not_found() => {}
-                found => return Ok(found.map(drop)?),
+            let gaps = if self.has_gaps() && !crate::Canary::FlattenLeavesGaps.is_on() {
+                self.gaps_of(object).await?.map(|gaps| gaps.mask)
+            } else {
+                self.read_object_at(&name, At::Head, OpKind::Stat).await?.map(|_| 0)
+            };
+            if gaps == Some(0) {
+                return Ok(());
             }
             self.mark(Mark { objects: object..object + 1, is_removal: false }).await?;
-            if let Some(_turn) = self.copy_ups.begin(object) {
-                return self.copy_up(object, None, at, parent, covered).await.map(drop);
+            let Some(_turn) = self.copy_ups.begin(object) else {
+                self.copy_ups.wait_for(object, u64::MAX).await;
+                continue;
+            };
+            let is_copied = match gaps {
+                Some(gaps) => self.fill(object, gaps, None, at.clone()).await?,
+                None => self.copy_up(object, None, at.clone(), parent, covered).await?,
+            };
+            if is_copied {
+                return Ok(());
             }
-            self.copy_ups.wait_for(object).await;
         }
     }
 }

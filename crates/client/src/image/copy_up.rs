@@ -20,8 +20,8 @@ use tokio::sync::watch;
 /// The copies in flight, at most one for each object. This only saves work: OSDs refuse a second copy.
 #[derive(Debug, Default)]
 pub struct CopyUps {
-    /// Each channel closes when its copy has ended.
-    running: Mutex<BTreeMap<u64, watch::Receiver<()>>>,
+    /// Each channel has the mask of the parts that are copied, and closes when its copy has ended.
+    running: Mutex<BTreeMap<u64, watch::Receiver<u64>>>,
     ended: AtomicU64,
 }
 
@@ -29,7 +29,14 @@ pub struct CopyUps {
 pub struct Turn<'a> {
     all: &'a CopyUps,
     object: u64,
-    _waiters: watch::Sender<()>,
+    waiters: watch::Sender<u64>,
+}
+
+impl Turn<'_> {
+    /// Lets the writes to other parts of the object go on.
+    pub fn limit_to(&self, parts: u64) {
+        self.waiters.send_replace(parts);
+    }
 }
 
 impl CopyUps {
@@ -37,16 +44,16 @@ impl CopyUps {
     pub fn begin(&self, object: u64) -> Option<Turn<'_>> {
         let mut running = self.running.lock();
         let Entry::Vacant(entry) = running.entry(object) else { return None };
-        let (waiters, end) = watch::channel(());
+        let (waiters, end) = watch::channel(u64::MAX);
         entry.insert(end);
-        Some(Turn { all: self, object, _waiters: waiters })
+        Some(Turn { all: self, object, waiters })
     }
 
-    /// Waits for the end of the object's copy, if one is in flight.
-    pub async fn wait_for(&self, object: u64) {
+    /// Waits for the end of the object's copy, if one with any of these parts is in flight.
+    pub async fn wait_for(&self, object: u64, parts: u64) {
         let running = self.running.lock().get(&object).cloned();
         if let Some(mut end) = running {
-            let _closed = end.changed().await;
+            let _closed = end.wait_for(|copied| copied & parts == 0).await.is_err();
         }
     }
 
@@ -73,7 +80,7 @@ impl<I: ObjectIo> Inner<I> {
         covered: u64,
     ) -> Result<(), ImageError> {
         let (_turn, ended_before) = loop {
-            self.copy_ups.wait_for(extent.object).await;
+            self.copy_ups.wait_for(extent.object, u64::MAX).await;
             let ended_before = self.copy_ups.ended();
             if self.edit_existing(extent, edit, at.clone()).await? {
                 return Ok(());
@@ -105,7 +112,7 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Returns false if the object does not exist.
-    async fn edit_existing(&self, extent: Extent, edit: &Edit, at: At) -> Result<bool, ImageError> {
+    pub async fn edit_existing(&self, extent: Extent, edit: &Edit, at: At) -> Result<bool, ImageError> {
         let object = data_object(&self.object_prefix, extent.object);
         let flags = if matches!(edit, Edit::Discard) { OpFlags::FULL_TRY } else { OpFlags::default() };
         let (op, data) = self.operation(extent, edit);
@@ -180,6 +187,9 @@ impl<I: ObjectIo> Inner<I> {
         // An empty object takes almost no space.
         let flags = if payload.is_empty() { OpFlags::FULL_TRY } else { OpFlags::default() };
         let name = data_object(&self.object_prefix, object);
+        if self.has_gaps() {
+            self.gaps.change(object, u64::MAX);
+        }
         match self.data.operate_at(&name, at, ops, payload, flags).await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == Some(ErrorCode::EXIST) => Ok(false),

@@ -1,6 +1,7 @@
 //! The data of an image, in its objects and in those of its parent.
 
 use super::clones::ParentLink;
+use super::gaps::get_gaps;
 use super::layout::Extent;
 use super::names::{FEATURE_DEEP_FLATTEN, data_object};
 use super::object_map::{Mark, ReadMap};
@@ -50,8 +51,16 @@ impl<I: ObjectIo> Inner<I> {
         at: At,
         op: OpKind,
     ) -> Result<Option<OpAnswer>, ImageError> {
-        let (ops, data) = (vec![op.into()], Payload::none());
-        match self.data.operate_at(object, at, ops, data, OpFlags::default()).await {
+        self.read_object_with(object, at, vec![op.into()]).await
+    }
+
+    pub async fn read_object_with(
+        &self,
+        object: &str,
+        at: At,
+        ops: Vec<Op>,
+    ) -> Result<Option<OpAnswer>, ImageError> {
+        match self.data.operate_at(object, at, ops, Payload::none(), OpFlags::default()).await {
             Ok(answer) => Ok(Some(answer)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) if error.code() == Some(ErrorCode::NODATA) => {
@@ -139,43 +148,63 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     async fn read_extent_once(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
-        let object = data_object(&self.object_prefix, extent.object);
-        let mut pieces = Vec::with_capacity(1);
-        let mut got = 0;
-        let read = if self.is_absent(extent.object) {
-            None
+        let Extent { object, offset, len, .. } = extent;
+        let (mut is_in_parent, mut asks_for_gaps) = (self.is_absent(object), false);
+        if self.has_gaps() && !is_in_parent {
+            let touched = self.parts().touching(offset..offset + len);
+            let gaps = self.certain_gaps(object).map(|gaps| gaps.mask & touched);
+            is_in_parent = gaps == Some(touched);
+            asks_for_gaps = gaps.map_or_else(|| self.parent_of(object).is_some(), |gaps| gaps != 0);
+        }
+        let own = if is_in_parent {
+            self.verify_object(object, None).await.map(|()| None)?
+        } else if asks_for_gaps {
+            // Boxed, so that the future of each read stays small.
+            Box::pin(self.read_around_gaps(extent)).await?
         } else {
-            self.read_object(&object, OpKind::Read { offset: extent.offset, len: extent.len }).await?
+            match self
+                .read_object(&data_object(&self.object_prefix, object), OpKind::Read { offset, len })
+                .await
+            {
+                Err(error) if error.is_gap() => Box::pin(self.read_around_gaps(extent)).await?,
+                read => {
+                    let read = read?;
+                    self.verify_object(object, read.as_ref().map(|answer| answer.user_version)).await?;
+                    read.map(|answer| self.pieces_of(extent, &answer)).transpose()?
+                }
+            }
         };
-        self.verify_object(extent.object, read.as_ref().map(|answer| answer.user_version)).await?;
-        match read {
-            Some(OpAnswer { results, data, .. }) => {
-                let said = match results.first().map(|result| &result.output) {
-                    Some(OpOutput::Data { len }) => *len,
-                    _ => 0,
-                };
-                for segment in data.segments() {
-                    got += segment.data().len() as u64;
-                    pieces.push(Piece::Data(segment.data().clone()));
-                }
-                if said != got || got > extent.len {
-                    return Err(OpError::BadAnswer { object }.into());
-                }
-            }
-            None => {
-                if let Some((parent, covered)) = self.parent_of(extent.object)
-                    && extent.offset < covered
-                {
-                    got = extent.len.min(covered - extent.offset);
-                    let start = extent.object * self.layout.object_len() + extent.offset;
-                    let (read, checked) = join(parent.read(start, got), self.check_parent()).await;
-                    pieces = checked.and(read)?;
-                }
-            }
+        match own {
+            Some(pieces) => Ok(pieces),
+            None => self.read_parent(extent).await,
         }
-        if got < extent.len {
-            pieces.push(Piece::Zero(extent.len - got));
+    }
+
+    /// The data of an answer whose last operation has read an extent.
+    pub fn pieces_of(&self, extent: Extent, answer: &OpAnswer) -> Result<Vec<Piece>, ImageError> {
+        let said = match answer.results.last().map(|result| &result.output) {
+            Some(OpOutput::Data { len }) => *len,
+            _ => 0,
+        };
+        if said != answer.data.len() as u64 || said > extent.len {
+            return Err(OpError::BadAnswer { object: data_object(&self.object_prefix, extent.object) }.into());
         }
+        let data = answer.data.segments().iter().map(|segment| Piece::Data(segment.data().clone()));
+        Ok(data.chain((said < extent.len).then(|| Piece::Zero(extent.len - said))).collect())
+    }
+
+    /// What an extent shows where its object has nothing.
+    pub async fn read_parent(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
+        let (mut pieces, mut got) = (Vec::new(), 0);
+        if let Some((parent, covered)) = self.parent_of(extent.object)
+            && extent.offset < covered
+        {
+            got = extent.len.min(covered - extent.offset);
+            let start = extent.object * self.layout.object_len() + extent.offset;
+            let (read, checked) = join(parent.read(start, got), self.check_parent()).await;
+            pieces = checked.and(read)?;
+        }
+        pieces.extend((got < extent.len).then(|| Piece::Zero(extent.len - got)));
         Ok(pieces)
     }
 
@@ -226,6 +255,9 @@ impl<I: ObjectIo> Inner<I> {
         let mut extents = self.layout.extents(offset, len);
         let (Some(first), second) = (extents.next(), extents.next()) else { return Ok(()) };
         let objects = first.object..self.layout.object_count(offset + len);
+        if self.has_gaps() && self.parent_of(first.object).is_some() {
+            [first].into_iter().chain(second).for_each(|extent| self.expect_edit(extent));
+        }
         // An object that hides the parent's data is created to remove it.
         let is_removal = is_discard && self.parent.read().is_none();
         let write = self.begin_write(Mark { objects, is_removal }).await?;
@@ -249,7 +281,12 @@ impl<I: ObjectIo> Inner<I> {
 
     async fn edit(&self, extent: Extent, edit: Edit, at: At) -> Result<(), ImageError> {
         if let Some((parent, covered)) = self.parent_of(extent.object) {
-            match self.edit_clone(extent, &edit, at.clone(), &parent, covered).await {
+            let edited = if self.has_gaps() {
+                self.edit_around_gaps(extent, &edit, at.clone()).await
+            } else {
+                self.edit_clone(extent, &edit, at.clone(), &parent, covered).await
+            };
+            match edited {
                 Err(error) if self.has_left_parent(&error).await? => {}
                 edited => return edited,
             }
@@ -260,9 +297,16 @@ impl<I: ObjectIo> Inner<I> {
         let flags = if let Edit::Write(_, flags) = edit { flags } else { OpFlags::default() };
         let (op, data) = match edit {
             Edit::Discard if extent.len == self.layout.object_len() => (OpKind::Delete, Payload::none()),
-            edit => self.operation(extent, &edit),
+            _ => self.operation(extent, &edit),
         };
-        self.change(extent.object, at, vec![op.into()], (data, flags)).await
+        if self.has_gaps() {
+            self.gaps.change(extent.object, self.parts().touching(extent.offset..extent.offset + extent.len));
+        }
+        match self.change(extent.object, at.clone(), vec![op.into()], (data, flags)).await {
+            // A gap where the parent has no data outlasts a flatten.
+            Err(error) if error.is_gap() => Box::pin(self.edit_around_gaps(extent, &edit, at)).await,
+            changed => changed,
+        }
     }
 
     /// Operation that carries out an edit of an existing object.
@@ -286,7 +330,7 @@ impl<I: ObjectIo> Inner<I> {
         (data, flags): (Payload, OpFlags),
     ) -> Result<(), ImageError> {
         let takes_away = matches!(
-            ops.first().map(|op| &op.kind),
+            ops.last().map(|op| &op.kind),
             Some(OpKind::Delete | OpKind::Truncate { .. } | OpKind::Zero { .. } | OpKind::Rollback { .. })
         );
         let flags = if takes_away { OpFlags::FULL_TRY } else { flags };
@@ -307,8 +351,12 @@ impl<I: ObjectIo> Inner<I> {
         let trimmed = async {
             let within = from % object_len;
             if within != 0 {
-                let op = OpKind::Truncate { size: within };
-                self.change(from / object_len, write.at.clone(), vec![op.into()], Default::default()).await?;
+                let ops = self
+                    .has_gaps()
+                    .then(get_gaps)
+                    .into_iter()
+                    .chain([OpKind::Truncate { size: within }.into()]);
+                self.change(from / object_len, write.at.clone(), ops.collect(), Default::default()).await?;
             }
             let objects = from.div_ceil(object_len)..self.layout.object_count(to);
             let existing = || objects.clone().filter(|object| self.marks.may_exist(*object));

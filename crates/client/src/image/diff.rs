@@ -13,7 +13,7 @@ use super::{
     unfinished,
 };
 use crate::io::{At, ObjectIo, OpError};
-use cairn_types::{SnapId, subtract};
+use cairn_types::{SnapId, intersect, subtract, union};
 use cairn_wire::List;
 use cairn_wire::op::{ObjectDiff, OpKind, OpOutput};
 use cairn_wire::rbd::Snapshot;
@@ -294,32 +294,32 @@ impl<I: ObjectIo> Inner<I> {
         if state != EXISTS && from.is_some_and(|from| covered(from) == covered(self)) {
             return Ok(Vec::new());
         }
+        // Before the diff: a gap that is filled meanwhile must be in one of the two.
+        let gaps_now = if state == NONE { Vec::new() } else { self.gap_ranges(object).await? };
+        let gaps_before = match from {
+            Some(from) if state != NONE => from.gap_ranges(object).await?,
+            _ => Vec::new(),
+        };
         let diff = match state {
             NONE => no_object(),
             _ => self.diff_object(object, self.version(), from.and_then(|from| from.snap)).await?,
         };
-        let (data, zeros) = match from {
-            // Both show the parent, but maybe not the same part of it: an image may become smaller, and a rollback
-            // undoes that.
-            Some(from) if !diff.existed && !diff.exists => match (covered(self), covered(from)) {
-                (now, before) if now < before => {
-                    (Vec::new(), subtract(&from.parent_data(object).await?, &[(0, now)]))
-                }
-                (now, before) if now > before => {
-                    (subtract(&self.parent_data(object).await?, &[(0, before)]), Vec::new())
-                }
-                _ => return Ok(Vec::new()),
-            },
-            from => {
-                let before = match from {
-                    Some(from) if !diff.existed => from.parent_data(object).await?,
-                    _ => diff.zeros.into_vec(),
-                };
-                let data = if diff.exists { diff.data.into_vec() } else { self.parent_data(object).await? };
-                let zeros = subtract(&before, &data);
-                (data, zeros)
-            }
+        // Where each version shows the parent. It may not be the same part of it: an image may become smaller, and a
+        // rollback undoes that.
+        let shown = |image: &Inner<I>, exists: bool, gaps: &[(u64, u64)]| {
+            let covered = [(0, covered(image))];
+            intersect(&covered, if exists { gaps } else { &covered })
         };
+        let now = shown(self, diff.exists, &gaps_now);
+        let before = from.map_or_else(Vec::new, |from| shown(from, diff.existed, &gaps_before));
+        let data = union(&diff.data, &self.parent_data(object, &subtract(&now, &before)).await?);
+        let hidden = match from {
+            Some(from) => from.parent_data(object, &subtract(&before, &now)).await?,
+            None => Vec::new(),
+        };
+        // A gap that both have shows the same, whatever has happened to its object.
+        let emptied = subtract(&diff.zeros, &intersect(&now, &before));
+        let zeros = subtract(&union(&emptied, &hidden), &data);
         let (start, size) =
             (object * self.layout.object_len(), self.size.load(std::sync::atomic::Ordering::Acquire));
         let change = |has_data| {
@@ -335,21 +335,26 @@ impl<I: ObjectIo> Inner<I> {
         Ok(changes)
     }
 
-    /// Ranges of an object in which the parent has data that shows if the object does not exist.
-    fn parent_data(&self, object: u64) -> Nested<'_, Vec<(u64, u64)>> {
+    /// The gaps of an object as ranges.
+    pub(super) async fn gap_ranges(&self, object: u64) -> Result<Vec<(u64, u64)>, ImageError> {
+        let gaps = if self.has_gaps() { self.gaps_of(object).await? } else { None };
+        Ok(gaps.unwrap_or_default().ranges())
+    }
+
+    /// Those of some ranges of an object in which the parent has data.
+    fn parent_data<'a>(&'a self, object: u64, ranges: &'a [(u64, u64)]) -> Nested<'a, Vec<(u64, u64)>> {
         Box::pin(async move {
-            let Some((parent, covered)) = self.parent_of(object) else { return Ok(Vec::new()) };
+            let Some((parent, covered)) = self.parent_of(object).filter(|_| !ranges.is_empty()) else {
+                return Ok(Vec::new());
+            };
             let (parent, start) = (&*parent.image.inner, object * self.layout.object_len());
             let mut found = Vec::new();
             // The objects of the parent may have another size.
             for extent in parent.layout.extents(start, covered) {
+                let gaps = parent.gap_ranges(extent.object).await?;
                 let diff = parent.diff_object(extent.object, parent.version(), None).await?;
-                let data = if diff.exists {
-                    diff.data.into_vec()
-                } else {
-                    parent.parent_data(extent.object).await?
-                };
-                for (offset, len) in data {
+                let shown = if diff.exists { gaps } else { vec![(extent.offset, extent.len)] };
+                for (offset, len) in union(&diff.data, &parent.parent_data(extent.object, &shown).await?) {
                     let (from, to) =
                         (offset.max(extent.offset), (offset + len).min(extent.offset + extent.len));
                     if from < to {
@@ -357,7 +362,7 @@ impl<I: ObjectIo> Inner<I> {
                     }
                 }
             }
-            Ok(found)
+            Ok(intersect(&found, ranges))
         })
     }
 

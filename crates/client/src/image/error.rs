@@ -220,6 +220,11 @@ pub enum ImageError {
 }
 
 impl ImageError {
+    /// Whether a request has touched a gap of its object.
+    pub(super) fn is_gap(&self) -> bool {
+        matches!(self, ImageError::Op(error) if error.code() == Some(ErrorCode::REMOTE))
+    }
+
     /// Code for other clients that asked for something. Their users get the sentence, too.
     pub fn code(&self) -> ErrorCode {
         match self {

@@ -3,11 +3,12 @@
 use super::call::{call, output, well_formed};
 use super::clones::{ImageRef, ref_of};
 use super::data::Nested;
+use super::gaps::get_gaps;
 use super::layout::Layout;
 use super::names::{HEADER_PREFIX, ORDER_DEFAULT, data_object};
 use super::{Image, ImageError, Piece, header_of, snapshots};
 use crate::io::{At, ObjectIo};
-use cairn_types::{ObjectId, PoolId, SnapId, subtract};
+use cairn_types::{ObjectId, PoolId, SnapId, intersect, subtract, union};
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::{ErrorCode, Payload};
@@ -145,7 +146,7 @@ fn home_of<'a, I: ObjectIo>(io: &I, id: &'a str) -> Result<(I, &'a str), ImageEr
 /// Ranges as offset and length, ascending.
 type Ranges = Vec<(u64, u64)>;
 
-/// Operation that marks ranges of a new object as lost.
+/// Operation that marks ranges of a new object, or of filled gaps, as lost.
 pub(super) fn mark_lost(ranges: &[(u64, u64)]) -> Op {
     call("cairn", "lost_set", |out| {
         out.u32(ranges.len() as u32);
@@ -184,20 +185,23 @@ impl<I: ObjectIo> Image<I> {
             for extent in inner.layout.extents(offset, len) {
                 let (object, get) =
                     (data_object(&inner.object_prefix, extent.object), call("cairn", "lost_get", |_| {}));
-                let answer = inner.read_object_at(&object, inner.version(), get.kind).await?;
-                let lost: Ranges = match (answer, inner.parent_of(extent.object)) {
-                    (Some(answer), _) => {
-                        let lost = output(&answer, 0).and_then(|list| {
+                let mut shown = inner.gap_ranges(extent.object).await?;
+                let mut lost = Vec::new();
+                match inner.read_object_at(&object, inner.version(), get.kind).await? {
+                    Some(answer) => {
+                        let own = output(&answer, 0).and_then(|list| {
                             let mut from = Reader::new(list);
                             (0..from.count(16)?).map(|_| Ok((from.u64()?, from.u64()?))).collect()
                         });
-                        well_formed(lost, &inner.name, "lost ranges", &object)?
+                        lost = well_formed(own, &inner.name, "lost ranges", &object)?;
                     }
-                    (None, Some((parent, covered))) => {
-                        parent.image.lost_in(extent.object * self.object_len(), covered).await?
-                    }
-                    (None, None) => Vec::new(),
-                };
+                    None => shown = vec![(0, self.object_len())],
+                }
+                if let Some((parent, covered)) = inner.parent_of(extent.object).filter(|_| !shown.is_empty())
+                {
+                    let inherited = parent.image.lost_in(extent.object * self.object_len(), covered).await?;
+                    lost = union(&lost, &intersect(&inherited, &shown));
+                }
                 for (at, len) in lost {
                     let (from, to) =
                         (at.max(extent.offset), at.saturating_add(len).min(extent.offset + extent.len));
@@ -242,12 +246,17 @@ async fn can_read(
     offset: u64,
     len: u64,
 ) -> Result<bool, ImageError> {
-    let read = vec![OpKind::Read { offset, len }.into()];
-    match io.operate_at(object, at, read, Payload::none(), OpFlags::default()).await {
+    let operate = |ops| io.operate_at(object, at.clone(), ops, Payload::none(), OpFlags::default());
+    let read = || OpKind::Read { offset, len }.into();
+    let answer = match operate(vec![read()]).await {
+        Err(error) if error.code() == Some(ErrorCode::REMOTE) => operate(vec![get_gaps(), read()]).await,
+        answer => answer,
+    };
+    match answer {
         Err(error) if error.code() == Some(ErrorCode::IO) => Ok(false),
         Err(error) if error.is_not_found() => Ok(true),
         answer => {
-            Ok(matches!(answer?.results.first().map(|result| &result.output), Some(OpOutput::Data { .. })))
+            Ok(matches!(answer?.results.last().map(|result| &result.output), Some(OpOutput::Data { .. })))
         }
     }
 }

@@ -44,6 +44,7 @@ mod deep_flatten;
 mod diff;
 mod error;
 mod filling;
+mod gaps;
 mod holes;
 mod in_use;
 mod layout;
@@ -80,6 +81,7 @@ pub use clones::{ImageRef, children, clone, clone_locked, clones_elsewhere, name
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
+pub use gaps::complete_clones;
 pub use holes::{accept_loss, accepted_loss, images_with, restore_names};
 pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
@@ -93,7 +95,7 @@ pub use mirror::{
 pub use moment::Moment;
 pub use names::{
     FEATURE_DATA_POOL, FEATURE_DEEP_FLATTEN, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING,
-    FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, ORDER_DEFAULT,
+    FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, FEATURE_PARTIAL_COPY_UP, ORDER_DEFAULT,
 };
 pub use obstacles::{Interrupted, interrupted};
 pub use places::{data_users, namespaces, snap_ids_in_use};
@@ -249,6 +251,7 @@ struct Inner<I: ObjectIo> {
     /// Set for parents.
     snapshot_map: OnceLock<ReadMap>,
     copy_ups: copy_up::CopyUps,
+    gaps: gaps::KnownGaps,
     filling: tokio::sync::Mutex<Filling>,
     /// Number of objects that the owner of the lock has copied from the parent, from the first.
     flattened: AtomicU64,
@@ -462,6 +465,7 @@ impl<I: ObjectIo> Image<I> {
                 marks: Marks::default(),
                 snapshot_map: OnceLock::new(),
                 copy_ups: copy_up::CopyUps::default(),
+                gaps: gaps::KnownGaps::default(),
                 filling: tokio::sync::Mutex::default(),
                 flattened: AtomicU64::new(0),
                 alone: tokio::sync::Mutex::new(()),
@@ -834,6 +838,7 @@ impl<I: ObjectIo> Inner<I> {
         self.use_parent(links.parent.as_ref()).await?;
         drop(refreshing);
         self.flattened.store(0, Ordering::Release);
+        self.gaps.reset();
         // There is no write to wait for, because all need the lock.
         drop(self.writes.switch(links.snaps));
         self.load_map(links.parent.is_some()).await?;

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use cairn_types::SnapId;
+pub use cairn_wire::rbd::gaps::FEATURE_PARTIAL_COPY_UP;
 pub use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED};
 
 /// Object with the list of the pool's images: omap `name_NAME` → id, `id_ID` → name.
@@ -74,8 +75,11 @@ pub const FEATURE_OPERATIONS: u64 = 1 << 8;
 pub const FEATURES_DEFAULT: u64 =
     FEATURE_LAYERING | FEATURE_EXCLUSIVE_LOCK | FEATURE_OBJECT_MAP | FEATURE_FAST_DIFF;
 /// Features of images that this code can read and write.
-pub const FEATURES_KNOWN: u64 =
-    FEATURES_DEFAULT | FEATURE_DEEP_FLATTEN | FEATURE_DATA_POOL | FEATURE_OPERATIONS;
+pub const FEATURES_KNOWN: u64 = FEATURES_DEFAULT
+    | FEATURE_DEEP_FLATTEN
+    | FEATURE_DATA_POOL
+    | FEATURE_OPERATIONS
+    | FEATURE_PARTIAL_COPY_UP;
 
 /// Base-2 logarithm of the minimum object size: 4 KiB.
 pub const ORDER_MIN: u8 = 12;

@@ -416,6 +416,7 @@ impl<I: ObjectIo> Inner<I> {
         let write = self.writes.begin();
         let (total, rollback) = (changed().count() as u64, OpKind::Rollback { snap: snap.id });
         let rolled_back = self.change_all(changed(), total, rollback, write.at.clone(), told).await;
+        self.gaps.reset();
         write.end();
         rolled_back?;
         self.fit_map(snap.size).await?;

@@ -9,7 +9,8 @@ use super::hosted_pg::HostedPg;
 use super::trim::is_trim;
 use super::{Effect, Osd, QueryToken};
 use crate::object::{
-    Executed, Footprint, ObjectState, ReadNeeded, ReadResult, SnapListing, Stamp, View, execute, list_snaps,
+    Executed, Footprint, ObjectState, ReadNeeded, ReadResult, SnapListing, Stamp, View, execute, fill_of,
+    list_snaps,
 };
 use bytes::Bytes;
 use cairn_pg::{
@@ -18,6 +19,7 @@ use cairn_pg::{
 };
 use cairn_types::{ObjectId, PgId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput, OpRequest, OpResult};
+use cairn_wire::rbd::gaps::GAPS_LEVEL;
 use cairn_wire::{ErrorCode, Payload};
 use smallvec::SmallVec;
 
@@ -88,6 +90,14 @@ fn replacement(request: &OpRequest, view: &View, head: &ObjectKey) -> Option<Obj
     })?;
     let at = view.version(snap).map(|known| known.at).filter(|at| *at != SnapId::HEAD)?;
     Some(version(head, at))
+}
+
+/// Clones that a fill changes or takes blocks from, as far as they are known.
+fn filled_clones(request: &OpRequest, view: &View, head: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
+    let fill = fill_of(request);
+    let like = fill.filter(|fill| fill.shared != 0).and_then(|fill| view.version(fill.like));
+    let versions = [fill.and(view.version_at()), like.map(|known| known.at)];
+    versions.into_iter().flatten().filter(|at| *at != SnapId::HEAD).map(|at| version(head, at))
 }
 
 /// Snapshots that a request reads, or to which it rolls the object back; otherwise [`SnapId::HEAD`].
@@ -194,11 +204,20 @@ impl Osd {
         }
         let Some(op) = self.ops.get(&id) else { return };
         let Some(group) = self.pgs.get(&op.pgid) else { return };
-        if let Some(clone) = replacement(&op.request, &op.view, &op.object)
-            && !group.pg.is_everywhere(&clone)
-        {
+        let clones = replacement(&op.request, &op.view, &op.object).into_iter();
+        let lacking = clones
+            .chain(filled_clones(&op.request, &op.view, &op.object))
+            .find(|clone| !group.pg.is_everywhere(clone));
+        if let Some(clone) = lacking {
             return self.executed(id, Outcome::Lacks(clone));
         }
+        // RBD clients cannot read gaps.
+        let refuses_gaps = fill_of(&op.request).is_some()
+            && op.view.version_at().is_none()
+            && self
+                .maps
+                .current()
+                .is_none_or(|map| map.ceph_since.is_some() || map.levels.cluster < GAPS_LEVEL);
         let stamp = self.stamp(group);
         let request = op.request.request;
         match execute(&op.request, &op.payload, &op.sender, &op.view, &stamp) {
@@ -229,6 +248,9 @@ impl Osd {
                 }
                 self.executed(id, outcome);
             }
+            Executed::Write { after, .. } if refuses_gaps && after.gaps.order != 0 => {
+                self.executed_without_change(id, ErrorCode::OPNOTSUPP, vec![no_output(ErrorCode::OPNOTSUPP)]);
+            }
             Executed::Write { clone: Some(_), .. } if self.drop_removed_snaps(id) => self.step(id),
             Executed::Write { change, clone, results, code, deletes, mut after, user_version, watch } => {
                 if self.checks_merged_blocks(id, &change) {
@@ -246,8 +268,8 @@ impl Osd {
                 }
                 let Some(op) = self.ops.get(&id) else { return };
                 let (before, footprint) = (op.view.state(), Footprint::of(&change));
-                let change_of = ObjectChange {
-                    object: op.object.clone(),
+                let mut change_of = ObjectChange {
+                    object: op.view.version_read(&op.object),
                     len_before: before.filter(|before| before.exists()).map(ObjectState::size),
                     len_after: (!deletes).then(|| after.size()),
                     stored_version: before.map_or(Version::ZERO, ObjectState::stored_version),
@@ -257,6 +279,10 @@ impl Osd {
                         _ => EntryNote::None,
                     },
                 };
+                if change_of.object.snap != SnapId::HEAD {
+                    // The size of a clone does not count.
+                    change_of.len_after = change_of.len_before;
+                }
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data: Payload::none() });
                     op.after = state_to_cache(&footprint, after);

@@ -2,7 +2,8 @@
 
 use super::bounds;
 use super::state::{
-    CLIENT_XATTR_PREFIX, INFO_XATTR, LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, WATCHERS_XATTR, encode_version,
+    CLIENT_XATTR_PREFIX, GAPS_XATTR, INFO_XATTR, LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, WATCHERS_XATTR,
+    encode_version,
 };
 use bytes::Bytes;
 use cairn_coding::Coded;
@@ -303,7 +304,7 @@ fn stored_name<'a>(from: &mut Reader<'a>, object: &ObjectId) -> Result<&'a str, 
     let name = std::str::from_utf8(from.take(len.into())?).map_err(|_| Malformed)?;
     match name.strip_prefix(CLIENT_XATTR_PREFIX) {
         Some(name) => allowed(bounds::xattr_name(name))?,
-        None if [INFO_XATTR, WATCHERS_XATTR, LOST_XATTR].contains(&name) => {}
+        None if [INFO_XATTR, WATCHERS_XATTR, LOST_XATTR, GAPS_XATTR].contains(&name) => {}
         // A revert makes a clone without its head.
         None if name == SNAPS_XATTR && object.snap != SnapId::HEAD => {}
         None => return Err(Malformed),

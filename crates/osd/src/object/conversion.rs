@@ -2,9 +2,9 @@
 
 use super::change::Builder;
 use super::state::{INFO_XATTR, LOST_XATTR, ObjectState, encode_lost};
-use cairn_coding::{BLOCK, BlockSet, Blocks, Coded, SECTOR, union};
+use cairn_coding::{BLOCK, BlockSet, Blocks, Coded, SECTOR};
 use cairn_pg::Blob;
-use cairn_types::SnapId;
+use cairn_types::{SnapId, union};
 use cairn_wire::Segment;
 use std::sync::Arc;
 

@@ -47,7 +47,8 @@ pub fn execute(
         }
         return Executed::ReadsNeeded([view.need_state()].into());
     };
-    if !writes && !state.exists && !matches!(request.ops[0].kind, OpKind::Diff { .. }) {
+    let is_of_snapshot = request.object.snap != SnapId::HEAD;
+    if (!writes || is_of_snapshot) && !state.exists && !matches!(request.ops[0].kind, OpKind::Diff { .. }) {
         let results = vec![OpResult { code: ErrorCode::NOENT, output: OpOutput::None }];
         let (data, watch) = (Payload::none(), Vec::new());
         return Executed::Read { results, data, code: ErrorCode::NOENT, user_version: 0, watch };
@@ -72,6 +73,7 @@ pub fn execute(
         },
         watch: Vec::new(),
     };
+    run.work.fill = class::fill_of(request);
     let mut results = Vec::with_capacity(request.ops.len());
     let restored = class::restored_map(request, payload, state);
     let mut segments = restored.as_ref().unwrap_or(payload).segments().iter();
@@ -85,7 +87,10 @@ pub fn execute(
         } else {
             Ok(None)
         };
+        let is_outside_fill = matches!(op.kind, OpKind::Write { offset, len }
+            if is_of_snapshot && !run.work.has_filled(offset, len));
         let (before, operated) = match before {
+            Ok(before) if is_outside_fill => (before, fail(ErrorCode::ROFS)),
             Ok(before) if sender.is_ceph => (before, run.operate_as_rados(&op.kind, segment)),
             Ok(before) => (before, run.operate(&op.kind, segment)),
             Err(stop) => (None, Err(stop)),
@@ -548,7 +553,9 @@ impl Run<'_> {
             if work.is_user_change {
                 work.state.info.user_version = user_version;
                 work.state.info.mtime = request.mtime;
-                work.state.info.snap_seq = work.state.info.snap_seq.max(request.snaps.seq);
+                if request.object.snap == SnapId::HEAD {
+                    work.state.info.snap_seq = work.state.info.snap_seq.max(request.snaps.seq);
+                }
             }
             if has_watch {
                 match work.state.watchers() {

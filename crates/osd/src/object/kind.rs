@@ -18,7 +18,7 @@ const SNAPS_MAX: usize = 16_384;
 ///
 /// # Errors
 /// INVAL, NAMETOOLONG (-36) or OVERFLOW if the request is empty or exceeds a limit. OPNOTSUPP for an unknown
-/// class or method. ROFS for a change of the object as it was at a snapshot.
+/// class or method. ROFS for a change of the object as it was at a snapshot, unless it fills gaps.
 pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
     let object = &request.object;
     let ops_max = if request.request.is_of_ceph() { CEPH_OPS_MAX } else { OPS_MAX };
@@ -29,19 +29,30 @@ pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
         return Err(NAMETOOLONG);
     }
     let (mut reads, mut writes) = (false, false);
-    for op in request.ops.iter() {
+    let fill = class::fill_of(request);
+    for (at, op) in request.ops.iter().enumerate() {
         check(&op.kind, request.ops.len())?;
         let (reads_too, writes_too) = needs(&op.kind)?;
-        reads |= reads_too;
+        // Clones guard each write so. A guard needs only the object's state, and its answer is logged behind the
+        // changes that it has seen.
+        let is_guard = at == 0 && (op.kind == OpKind::Stat || fill.is_some_and(|fill| fill.shared == 0));
+        reads |= reads_too && !is_guard;
         writes |= writes_too;
     }
     if matches!(request.ops[0].kind, OpKind::Diff { since } if since >= object.snap) {
         return Err(ErrorCode::INVAL);
     }
     if object.snap != SnapId::HEAD {
-        if writes {
+        let is_filling = |op: &Op| match &op.kind {
+            OpKind::Call { class, method, .. } => (&**class, &**method) == ("cairn", "lost_set"),
+            kind => matches!(kind, OpKind::Write { .. }),
+        };
+        if writes
+            && !(fill.is_some() && request.snaps.ids.is_empty() && request.ops[1..].iter().all(is_filling))
+        {
             return Err(ErrorCode::ROFS);
         }
+        reads = true;
         let is_of_head =
             |op: &Op| matches!(op.kind, OpKind::Watch { .. } | OpKind::Notify { .. } | OpKind::ListSnaps);
         if object.snap == SnapId(0) || request.ops.iter().any(is_of_head) {

@@ -30,6 +30,7 @@ pub(crate) use bases::{extend_over, whole_blocks};
 pub use bounds::OMAP_PAGE_LEN_MAX;
 pub use change::{BadChange, CHANGE_META_LEN_MAX, apply, check, removal};
 pub(crate) use change::{FAST_WRITE_LEN, fast_write, shared_blocks, whole_block_sums};
+pub(crate) use class::fill_of;
 pub use execute::execute;
 pub(crate) use footprint::{Footprint, merged_by_write};
 pub use kind::kind_of;

@@ -3,12 +3,13 @@
 use super::change::Builder;
 use super::execute::coarsen;
 use super::state::{
-    INFO_XATTR, LOST_RANGES_MAX, LOST_XATTR, ObjectState, SNAPS_XATTR, encode_lost, encode_snaps,
+    GAPS_XATTR, INFO_XATTR, LOST_RANGES_MAX, LOST_XATTR, ObjectState, SNAPS_XATTR, encode_gaps, encode_lost,
+    encode_snaps,
 };
 use super::{Stamp, check};
-use cairn_coding::{SECTOR, union};
+use cairn_coding::SECTOR;
 use cairn_pg::{Blob, DirtyRange, Origin, Reversion, Version};
-use cairn_types::{PgId, SnapId, SnapRanges, subtract};
+use cairn_types::{PgId, SnapId, SnapRanges, subtract, union};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::OBJECT_LEN_MAX;
 use cairn_wire::rbd::object_map::MAP_PREFIX;
@@ -49,7 +50,11 @@ pub(crate) fn revert(
         }
     };
     let size = size.min(OBJECT_LEN_MAX);
-    let mut lost = subtract(&union(state.lost(), &sectors(dirty)), &[(size, u64::MAX - size)]);
+    // A gap with a changed byte may have been filled.
+    let touched = |range: &DirtyRange| state.gaps.touching(range.begin.into()..range.end.into());
+    let filled = state.gaps.with(dirty.iter().map(touched).fold(0, |all, parts| all | parts));
+    let changed = union(&sectors(dirty), &filled.ranges());
+    let mut lost = subtract(&union(state.lost(), &changed), &[(size, u64::MAX - size)]);
     // Clients do without a map, but would trust an outdated one. The directory has the ids too.
     let is_derived =
         object.name.starts_with(MAP_PREFIX) || object.name.starts_with(ID_PREFIX) && !lost.is_empty();
@@ -89,6 +94,10 @@ pub(crate) fn revert(
         change.remove_xattr("", LOST_XATTR);
     } else {
         change.set_xattr("", LOST_XATTR, &encode_lost(&lost));
+    }
+    // Joined ranges may cover further gaps, which still show the right data.
+    if filled.mask != 0 {
+        change.set_xattr("", GAPS_XATTR, &encode_gaps(filled.with(state.gaps.mask & !filled.mask)));
     }
     if let Some(coded) = state.coded.as_mut().map(Arc::make_mut) {
         lost.iter().for_each(|(offset, len)| coded.clear(*offset..offset + len));

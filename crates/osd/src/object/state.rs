@@ -7,6 +7,7 @@ use cairn_store::Stat;
 use cairn_types::{EntityAddr, Epoch, SnapId, Timestamp, subtract};
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::Watcher;
+use cairn_wire::rbd::gaps::Parts;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -21,6 +22,8 @@ pub const WATCHERS_XATTR: &str = "_w";
 pub const SNAPS_XATTR: &str = "_c";
 /// Stored attribute: the ranges that no copy has any more; absent if there are none.
 pub const LOST_XATTR: &str = "_l";
+/// Stored attribute: the parts that show the parent of a clone; absent if there never were any. From level 4.
+pub const GAPS_XATTR: &str = "_g";
 /// Prefix of clients' attribute names in the store.
 pub const CLIENT_XATTR_PREFIX: char = '.';
 
@@ -195,6 +198,12 @@ pub(crate) fn decode_snaps(bytes: &[u8]) -> Result<Vec<SnapId>, Malformed> {
     Ok(snaps)
 }
 
+pub(crate) fn encode_gaps(gaps: Parts) -> Bytes {
+    let mut out = Writer::with_capacity(9);
+    gaps.encode(&mut out);
+    out.finish()
+}
+
 /// Encodes lost ranges (offset, length).
 pub(crate) fn encode_lost(lost: &[(u64, u64)]) -> Bytes {
     let mut out = Writer::with_capacity(5 + 8 * lost.len());
@@ -300,6 +309,8 @@ pub struct ObjectState {
     pub(crate) lost: Option<Arc<Vec<(u64, u64)>>>,
     /// Sectors that are in shards. The replicas have zeros there.
     pub(crate) coded: Option<Arc<Coded>>,
+    /// Parts that have not been copied from the parent of a clone. They are holes.
+    pub(crate) gaps: Parts,
 }
 
 impl ObjectState {
@@ -315,6 +326,7 @@ impl ObjectState {
             + 8 * count
             + 64 * self.watchers().len()
             + 16 * self.lost().len()
+            + if self.gaps.order == 0 { 0 } else { 24 }
             + self.coded().map_or(0, Coded::encoded_len)) as u64
     }
 
@@ -358,6 +370,10 @@ impl ObjectState {
                 LOST_XATTR => {
                     let lost = decode_lost(&value).map_err(|_| BadObject::Malformed { name: LOST_XATTR })?;
                     state.lost = Some(Arc::new(lost));
+                }
+                GAPS_XATTR => {
+                    let gaps = Parts::decode(&mut Reader::new(&value));
+                    state.gaps = gaps.map_err(|_| BadObject::Malformed { name: GAPS_XATTR })?;
                 }
                 _ => return Err(BadObject::Unknown { name }),
             }

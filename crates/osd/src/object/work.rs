@@ -3,12 +3,15 @@
 use super::bounds::{self, Effort};
 use super::change::Builder;
 use super::footprint::merged_by_write;
-use super::state::{CLIENT_XATTRS_LEN_MAX, LOST_XATTR, ObjectState, encode_lost, excess_len};
+use super::state::{
+    CLIENT_XATTRS_LEN_MAX, GAPS_XATTR, LOST_XATTR, ObjectState, encode_gaps, encode_lost, excess_len,
+};
 use super::view::{Changes, KnownVersion, ReadNeeded, View};
 use bytes::{Bytes, BytesMut};
 use cairn_coding::SECTOR;
 use cairn_types::{SnapId, subtract};
 use cairn_wire::op::{OBJECT_LEN_MAX, OMAP_ENTRIES_MAX, ObjectDiff};
+use cairn_wire::rbd::gaps::{Fill, Parts};
 use cairn_wire::{ErrorCode, Segment};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +72,12 @@ pub struct Work<'v> {
     pub watchers_changed: bool,
     pub info_changed: bool,
     pub effort: Effort,
+    /// The fill with which the request begins, until it is carried out.
+    pub fill: Option<Fill>,
+    /// The parts that it has filled.
+    pub filled: Parts,
+    /// Whether the request has asked for the gaps, and so may read and cut them.
+    pub knows_gaps: bool,
     needed: SmallVec<ReadNeeded, 2>,
     /// Omap keys that must be read.
     wanted: BTreeSet<Bytes>,
@@ -89,6 +98,9 @@ impl<'v> Work<'v> {
             watchers_changed: false,
             info_changed: false,
             effort: Effort::new(),
+            fill: None,
+            filled: Parts::default(),
+            knows_gaps: false,
             needed: SmallVec::new(),
             wanted: BTreeSet::new(),
         }
@@ -182,9 +194,34 @@ impl<'v> Work<'v> {
 
     // Bytes.
 
-    /// Fails if a part of a range is lost.
+    /// Number of the version that the request works on; `None` if it does not exist.
+    pub fn version_at(&self) -> Option<SnapId> {
+        self.view.version_at()
+    }
+
+    fn has_no_gap(&self, offset: u64, end: u64) -> Result<(), Stop> {
+        if self.state.gaps.touching(offset..end) == 0 { Ok(()) } else { fail(ErrorCode::REMOTE) }
+    }
+
+    /// The attribute stays when the last gap goes, because a patch cannot remove one.
+    pub fn set_gaps(&mut self, gaps: Parts) {
+        if gaps.mask != self.state.gaps.mask {
+            self.change.set_xattr("", GAPS_XATTR, &encode_gaps(gaps));
+            self.state.gaps = gaps;
+        }
+    }
+
+    /// Whether the request has filled all of a range.
+    pub fn has_filled(&self, offset: u64, len: u64) -> bool {
+        subtract(&[(offset, len.min(u64::MAX - offset))], &self.filled.ranges()).is_empty()
+    }
+
+    /// Fails if a part of a range is lost, or a gap.
     fn readable(&self, offset: u64, len: u64) -> Result<(), Stop> {
         let end = offset.saturating_add(len);
+        if !self.knows_gaps {
+            self.has_no_gap(offset, end)?;
+        }
         let is_lost = self.state.lost().iter().any(|(at, len)| *at < end && offset < at + len);
         if is_lost { fail(ErrorCode::IO) } else { Ok(()) }
     }
@@ -195,7 +232,10 @@ impl<'v> Work<'v> {
 
     /// Sets the lost ranges, and extends the object to the `end` of the last one.
     pub fn set_lost(&mut self, lost: Vec<(u64, u64)>, end: u64) -> Result<(), Stop> {
-        self.truncate(end.max(self.state.size))?;
+        if end > self.state.size {
+            self.truncate(end)?;
+        }
+        self.is_user_change = true;
         self.change.set_xattr("", LOST_XATTR, &encode_lost(&lost));
         self.state.lost = Some(Arc::new(lost));
         Ok(())
@@ -215,8 +255,9 @@ impl<'v> Work<'v> {
         Ok(())
     }
 
-    /// Fails if a change would split a lost range, and the store could not record one more.
+    /// Fails if a change touches a gap, or would split a lost range and the store could not record one more.
     fn may_replace(&self, offset: u64, end: u64) -> Result<(), Stop> {
+        self.has_no_gap(offset, end)?;
         let splits = self.lost().iter().any(|(at, len)| *at < offset && end < at + len);
         if splits && !self.state.has_room_for_lost(self.lost().len() + 1) {
             fail(ErrorCode::IO)
@@ -405,6 +446,15 @@ impl<'v> Work<'v> {
     pub fn truncate(&mut self, size: u64) -> Result<(), Stop> {
         if size > OBJECT_LEN_MAX {
             return fail(FBIG);
+        }
+        let gaps = self.state.gaps;
+        if gaps.mask != 0 && size <= self.state.size {
+            let left = gaps.with(gaps.touching(0..size));
+            // An image that shrinks has reduced its overlap, so such a gap shows nothing behind the new end.
+            if !self.knows_gaps && left.touching(size..u64::MAX) != 0 {
+                return fail(ErrorCode::REMOTE);
+            }
+            self.set_gaps(left);
         }
         if size != self.state.size {
             self.unfold_edges([size; 2])?;

@@ -9,6 +9,7 @@ mod costs;
 mod dependants;
 mod filling;
 mod flatten;
+mod gaps;
 mod header;
 mod lost;
 mod mirror;

@@ -56,6 +56,8 @@ struct State {
     calls: BTreeMap<String, u64>,
     /// Reads of data so far.
     reads: u64,
+    /// Bytes that clients have sent to data objects.
+    written: u64,
     /// It stands still until a watch ends.
     now: Steady,
     rng: Rng,
@@ -92,6 +94,7 @@ impl Pools {
             last_number: 0,
             is_full: false,
             has_rbd_clients: false,
+            written: 0,
             refuses_next_mark: false,
             fails_next_attribute: false,
             calls: BTreeMap::new(),
@@ -206,6 +209,10 @@ impl Pools {
         self.state().fenced.len()
     }
 
+    pub fn written(&self) -> u64 {
+        self.state().written
+    }
+
     /// Names of all objects, and once more for each preserved version.
     pub fn objects(&self) -> Vec<String> {
         let state = self.state();
@@ -246,8 +253,10 @@ impl State {
             assert!(!self.removed_snaps.contains(&snap), "{object} is rolled back to a removed snapshot");
         }
         self.version += 1;
-        self.reads +=
-            u64::from(object.starts_with("rbd_data.") && matches!(ops[0].kind, OpKind::Read { .. }));
+        self.reads += u64::from(
+            object.starts_with("rbd_data.") && matches!(ops[ops.len() - 1].kind, OpKind::Read { .. }),
+        );
+        self.written += if object.starts_with("rbd_data.") { data.len() as u64 } else { 0 };
         for op in &ops {
             if let OpKind::Call { method, .. } = &op.kind {
                 *self.calls.entry(method.to_string()).or_default() += 1;
@@ -290,7 +299,7 @@ impl State {
                     let clone = clone.map(|snap| ObjectKey::new(ObjectId { snap, ..ObjectId::clone(key) }));
                     let changed = clone.into_iter().map(|clone| (clone, Some(version)));
                     let changed: Vec<_> =
-                        changed.chain([(key.clone(), (!deletes).then_some(version))]).collect();
+                        changed.chain([(view.version_read(key), (!deletes).then_some(version))]).collect();
                     let mut transaction = Transaction::default();
                     apply(&change, request.pg, &changed, &mut transaction).unwrap();
                     transaction.ops.into_iter().for_each(|op| operate(&mut pool.objects, op));
@@ -546,6 +555,10 @@ impl ObjectIo for MemPool {
 
     fn client_id(&self) -> u64 {
         self.client
+    }
+
+    fn may_have_gaps(&self) -> bool {
+        !self.has_rbd_clients()
     }
 
     fn has_rbd_clients(&self) -> bool {

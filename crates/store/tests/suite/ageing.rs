@@ -283,6 +283,8 @@ fn nothing_waits_for_a_read_of_a_cold_store() {
     for mib in [2, 20] {
         let mut disk = Disk::aged(mib, 4);
         let mut store = cold(disk.store.device.image());
+        // The comparison of the index with its mirror has no thread of its own here.
+        store.engine.poll(Wait::No, &mut Vec::new()).unwrap();
         let before = store.device.blocking_reads();
         let mut attempts = Attempts::default();
         while store.engine.attempt(&mut attempts, |engine| engine.list(PG, None, 100)).is_none() {

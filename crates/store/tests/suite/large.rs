@@ -32,7 +32,7 @@ fn filled(objects: u64, level: Level) -> Sim {
 
 /// A store that keeps the places of its blocks in memory, and hardly any checksums.
 fn with_little_memory(image: Image) -> Sim {
-    open_with(image, &OpenOptions { cache_bytes: 512 << 10, page_cache_bytes: 0, ..OpenOptions::default() })
+    open_with(image, &OpenOptions { cache_bytes: 256 << 10, page_cache_bytes: 0, ..OpenOptions::default() })
         .unwrap()
 }
 

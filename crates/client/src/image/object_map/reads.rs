@@ -26,11 +26,14 @@ impl<I: ObjectIo> Inner<I> {
         if self.marks.may_exist(object) {
             return false;
         }
-        // No OSD would tell a former owner that the object has been written since.
-        let is_owner = Canary::MapOutlivesLock.is_on()
-            || Canary::MapOutlivesLease.is_on() && self.lock.is_held()
-            || self.subject().is_ok_and(|subject| self.lock.is_certain(&subject));
         // Again, because the first look may have been at the map of an earlier time with the lock.
-        is_owner && !self.marks.may_exist(object)
+        self.is_certain_owner() && !self.marks.may_exist(object)
+    }
+
+    /// Returns whether nobody else can have written. No OSD would tell a former owner that an object has changed.
+    pub fn is_certain_owner(&self) -> bool {
+        Canary::MapOutlivesLock.is_on()
+            || Canary::MapOutlivesLease.is_on() && self.lock.is_held()
+            || self.subject().is_ok_and(|subject| self.lock.is_certain(&subject))
     }
 }

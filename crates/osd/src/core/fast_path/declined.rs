@@ -13,7 +13,7 @@ pub enum Declined {
     NotNext,
     /// The request is more than one range of data, or has special flags.
     Compound,
-    /// The object does not exist, or has lost ranges.
+    /// The object does not exist, has lost ranges, or has a gap there.
     NoObject,
     /// It begins or ends within a block or a coded sector, whose other bytes have to be read.
     PartialBlock,

@@ -19,6 +19,7 @@ fn range(op: &Op, state: &ObjectState) -> Option<(u64, u64)> {
     let is_plain = op.request.object.snap == SnapId::HEAD
         && op.payload.is_empty()
         && state.lost().is_empty()
+        && state.gaps.touching(offset..offset + len) == 0
         && !state.coded().is_some_and(|coded| coded.overlaps(offset..offset + len));
     (is_plain && len > 0 && !op.follows_refused).then_some((offset, len))
 }

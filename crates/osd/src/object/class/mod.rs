@@ -4,10 +4,12 @@
 //! Names, arguments, answers and stored formats are those of Ceph's classes (`src/cls`), so that operators'
 //! knowledge and tools for images and locks apply.
 
+mod gaps;
 mod lock;
 mod lost;
 mod rbd;
 
+pub use gaps::fill_of;
 pub use rbd::{begin_rollback, restored_map};
 
 use super::Sender;
@@ -62,10 +64,18 @@ const fn large(method: Method) -> Method {
     Method { len_max: OBJECT_LEN_MAX as usize, ..method }
 }
 
+/// The class `cairn`.
+const OWN_METHODS: &[Method] = &[
+    reads("lost_get", lost::get),
+    writes("lost_set", lost::set),
+    reads(cairn_wire::rbd::gaps::GET, gaps::get),
+    writes(cairn_wire::rbd::gaps::FILL, gaps::fill),
+];
+
 /// Method with these names.
 pub fn find(class: &str, method: &str) -> Option<&'static Method> {
     let methods = match class {
-        "cairn" => lost::METHODS,
+        "cairn" => OWN_METHODS,
         "lock" => lock::METHODS,
         "rbd" => rbd::METHODS,
         _ => return None,

@@ -195,6 +195,10 @@ impl ObjectIo for SimIo {
         self.0.client
     }
 
+    fn may_have_gaps(&self) -> bool {
+        true
+    }
+
     fn pool_id(&self) -> PoolId {
         self.0.pool
     }

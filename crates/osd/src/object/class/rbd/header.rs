@@ -21,6 +21,8 @@ pub mod feature {
     pub const MIGRATING: u64 = 1 << 9;
     /// Makes librbd open the image read-only.
     pub const NON_PRIMARY: u64 = 1 << 10;
+    /// cairn's own. RBD clients refuse the image.
+    pub const PARTIAL_COPY_UP: u64 = cairn_wire::rbd::gaps::FEATURE_PARTIAL_COPY_UP;
     /// A bit that no RBD client knows, so that each refuses the image.
     pub const INCOMPLETE: u64 = 1 << 62;
 
@@ -32,9 +34,9 @@ pub mod feature {
     /// Features that can be enabled and disabled on an existing image.
     pub const MUTABLE: u64 = EXCLUSIVE_LOCK | OBJECT_MAP | FAST_DIFF | JOURNALING;
     /// Features that can only be disabled on an existing image.
-    pub const DISABLE_ONLY: u64 = DEEP_FLATTEN;
+    pub const DISABLE_ONLY: u64 = DEEP_FLATTEN | PARTIAL_COPY_UP;
     /// Features that a client must know to read the image.
-    pub const INCOMPATIBLE: u64 = LAYERING | STRIPING | DATA_POOL;
+    pub const INCOMPATIBLE: u64 = LAYERING | STRIPING | DATA_POOL | PARTIAL_COPY_UP;
     /// Features that a client must know to write the image.
     pub const RW_INCOMPATIBLE: u64 = INCOMPATIBLE
         | EXCLUSIVE_LOCK
@@ -132,6 +134,11 @@ impl Call<'_, '_> {
         Ok(Some(if is_parent { Concealment::Empty } else { Concealment::Unreadable }))
     }
 
+    /// Features that the caller may set.
+    fn known_features(&self) -> u64 {
+        feature::ALL | if self.sender.is_ceph { 0 } else { feature::PARTIAL_COPY_UP }
+    }
+
     /// Incompatible features that keep RBD clients from writing in states that only native clients know.
     fn obstacles(&mut self) -> Result<u64, Stop> {
         let is_mixed = self.is_mixed()?;
@@ -157,7 +164,7 @@ pub fn create(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let mut from = Reader::new(input);
     let (size, order, features, prefix) = (from.u64()?, from.u8()?, from.u64()?, from.string()?);
     let data_pool = if from.is_empty() { NO_POOL } else { from.i64()? };
-    if features & !feature::ALL != 0 {
+    if features & !call.known_features() != 0 {
         return fail(NOSYS);
     }
     if u32::from(order) > OBJECT_LEN_MAX.ilog2() {
@@ -249,10 +256,10 @@ pub fn set_features(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     if mask & feature::INTERNAL != 0 {
         return fail(ErrorCode::INVAL);
     }
-    if features & mask & !feature::ALL != 0 {
+    if features & mask & !call.known_features() != 0 {
         return fail(ErrorCode::OPNOTSUPP);
     }
-    let mask = mask & feature::ALL;
+    let mask = mask & call.known_features();
     let (enabled, disabled) = (features & mask, !features & mask);
     if enabled & !feature::MUTABLE != 0 || disabled & !(feature::MUTABLE | feature::DISABLE_ONLY) != 0 {
         return fail(ErrorCode::INVAL);

@@ -1,0 +1,138 @@
+//! Fills all gaps of images, so that RBD clients can open them.
+//!
+//! This changes no content, so it needs no lock. It comes to an end because OSDs create no gaps while the cluster speaks
+//! the Ceph protocol.
+
+use crate::image::call::{call, run_even_full};
+use crate::image::catalog::directory;
+use crate::image::trash::trash;
+use crate::image::{
+    Image, ImageError, Inner, LockPolicy, OBJECTS_AT_A_TIME, OpenMode, Purpose, header_of, shape_of,
+    snapshots,
+};
+use crate::io::ObjectIo;
+use cairn_types::SnapId;
+use cairn_wire::ErrorCode;
+use cairn_wire::rbd::gaps::{FEATURE_PARTIAL_COPY_UP, Fill};
+use cairn_wire::rbd::object_map::NONE;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
+
+/// Gaps of an object that were filled for a snapshot. Newer versions share these blocks.
+#[derive(Clone, Copy)]
+struct Filled {
+    snap: SnapId,
+    parts: u64,
+    /// Bytes of the object that showed the parent.
+    covered: u64,
+}
+
+/// Completes the clones of a namespace and its trash that have the feature `partial-copy-up`, and removes the feature.
+/// Calls `told` with the name of each before. Returns those that have failed. A further call continues.
+///
+/// # Errors
+/// If the images cannot be listed.
+pub async fn complete_clones<I: ObjectIo>(
+    io: &I,
+    told: impl Fn(&str),
+) -> Result<Vec<(String, ImageError)>, ImageError> {
+    let mut images = directory(io).await?;
+    images.extend(trash(io).await?.into_iter().map(|entry| (entry.image.name, entry.id)));
+    let mut failed = Vec::new();
+    for (name, id) in images {
+        let completed = match shape_of(io, &name, &id).await {
+            Ok(shape) if shape.features & FEATURE_PARTIAL_COPY_UP == 0 => Ok(()),
+            Ok(_) => {
+                told(&name);
+                complete(io, &name, &id).await
+            }
+            Err(error) => Err(error),
+        };
+        match completed {
+            Ok(()) | Err(ImageError::NotFound { .. }) => {}
+            Err(error) => failed.push((name, error)),
+        }
+    }
+    Ok(failed)
+}
+
+async fn complete<I: ObjectIo>(io: &I, name: &str, id: &str) -> Result<(), ImageError> {
+    let mode = OpenMode::ReadWrite(LockPolicy::HandOver);
+    let image = Image::open_id(io, name, id.to_owned(), mode, Purpose::Use).await?;
+    let completed = async {
+        // Meanwhile a snapshot or a rollback may keep gaps that a pass has filled elsewhere.
+        while !image.inner.fill_all_versions().await? {}
+        let remove = call("rbd", "set_features", |out| _ = out.u64(0).u64(FEATURE_PARTIAL_COPY_UP));
+        run_even_full(io, &image.inner.header, vec![remove]).await?;
+        image.inner.tell_of_change().await;
+        Ok(())
+    };
+    completed.await.and(image.close().await)
+}
+
+impl<I: ObjectIo> Inner<I> {
+    /// Returns whether there was nothing to do.
+    async fn fill_all_versions(&self) -> Result<bool, ImageError> {
+        let (io, name, id) = (&self.io, &self.name, &self.id);
+        let (header, mut filled) = (header_of(io, name, id).await?, BTreeMap::new());
+        for snap in snapshots::all(io, name, id).await? {
+            let version = Image::at_snapshot(io, name, id.clone(), header.clone(), snap).await?;
+            match version.inner.fill_version(&mut filled).await {
+                Err(ImageError::SnapRemoved { .. }) => return Ok(false),
+                done => done?,
+            }
+        }
+        self.refresh().await?;
+        self.fill_version(&mut filled).await?;
+        Ok(filled.is_empty() && header_of(io, name, id).await?.links.snaps == header.links.snaps)
+    }
+
+    async fn fill_version(&self, filled: &mut BTreeMap<u64, Filled>) -> Result<(), ImageError> {
+        // The map of the current version may be about to get another object.
+        let map = if self.snap.is_some() { self.map_of(self.snap).await? } else { None };
+        let objects = self.layout.object_count(self.size.load(std::sync::atomic::Ordering::Acquire));
+        let existing = (0..objects).filter(|object| map.as_ref().is_none_or(|map| map.get(*object) != NONE));
+        let older = &*filled;
+        let fill = |object| async move {
+            Ok::<_, ImageError>(
+                self.fill_object(object, older.get(&object).copied()).await?.map(|it| (object, it)),
+            )
+        };
+        let fills = stream::iter(existing).map(fill).buffer_unordered(OBJECTS_AT_A_TIME).boxed();
+        let new: Vec<(u64, Filled)> =
+            fills.try_filter_map(|new| std::future::ready(Ok(new))).try_collect().await?;
+        filled.extend(new);
+        Ok(())
+    }
+
+    /// Returns `None` if it had no gaps.
+    async fn fill_object(&self, object: u64, older: Option<Filled>) -> Result<Option<Filled>, ImageError> {
+        let covered = self.parent_of(object).map_or(0, |(_, covered)| covered);
+        let mut older = older.filter(|older| older.covered == covered);
+        loop {
+            let Some(parts) = self.gaps_of(object).await?.filter(|gaps| gaps.mask != 0) else {
+                return Ok(None);
+            };
+            let (shared, like) = older.map_or((0, SnapId(0)), |older| (parts.mask & older.parts, older.snap));
+            match self.fill_as(object, Fill { parts, shared, like }, None, self.version()).await {
+                Ok(()) => {
+                    return Ok(Some(Filled {
+                        snap: self.snap.unwrap_or(SnapId::HEAD),
+                        parts: parts.mask,
+                        covered,
+                    }));
+                }
+                Err(ImageError::Op(error)) => match error.code() {
+                    // A writer has filled some, or removed the object.
+                    Some(ErrorCode::EXIST | ErrorCode::NOENT) => {}
+                    Some(ErrorCode::CANCELED) if shared != 0 => older = None,
+                    Some(ErrorCode::NODATA) => {
+                        return Err(ImageError::SnapRemoved { image: self.full_name() });
+                    }
+                    _ => return Err(error.into()),
+                },
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}

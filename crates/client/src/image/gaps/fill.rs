@@ -1,0 +1,186 @@
+//! Changes of objects that may have gaps.
+
+use crate::image::call::call;
+use crate::image::data::Edit;
+use crate::image::layout::{Extent, data_ranges};
+use crate::image::lost::mark_lost;
+use crate::image::names::data_object;
+use crate::image::{ImageError, Inner};
+use crate::io::{At, ObjectIo};
+use bytes::Bytes;
+use cairn_types::{SnapId, intersect, subtract, union};
+use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind};
+use cairn_wire::rbd::gaps::{FILL, Fill};
+use cairn_wire::{ErrorCode, Payload, Segment};
+
+/// The parent's data for some parts of an object.
+#[derive(Default)]
+struct Copied {
+    /// Offset of `content` in the object.
+    start: u64,
+    content: Vec<u8>,
+    /// Ranges of the object that have data, and those that the parent has lost.
+    data: Vec<(u64, u64)>,
+    lost: Vec<(u64, u64)>,
+}
+
+impl<I: ObjectIo> Inner<I> {
+    /// Notes what a change will need, before its object is marked. One copy then serves all changes that wait.
+    pub fn expect_edit(&self, extent: Extent) {
+        let (generation, all) = (self.gaps.generation(), self.parts());
+        // This needs no lease: if the lock was broken, no read relies on it before the next acquisition forgets it.
+        if self.gaps.of(extent.object).is_none()
+            && self.lock.is_held()
+            && !self.marks.may_exist(extent.object)
+        {
+            self.gaps.learn(extent.object, all.mask, generation);
+        }
+        self.gaps.want(extent.object, all.touching(extent.bytes()) & !all.within(extent.bytes()));
+    }
+
+    /// Changes an object that shows the parent where it has gaps, and everywhere if it does not exist.
+    pub async fn edit_around_gaps(&self, extent: Extent, edit: &Edit, at: At) -> Result<(), ImageError> {
+        let (object, all) = (extent.object, self.parts());
+        let (touched, whole) = (all.touching(extent.bytes()), all.within(extent.bytes()));
+        // The gaps that an OSD has reported, and the parts whose change had begun before it was asked.
+        let mut reported: Option<(u64, u64)> = None;
+        loop {
+            self.copy_ups.wait_for(object, touched).await;
+            let gaps_now = || match reported {
+                Some((gaps, before)) => gaps & !(self.gaps.change(object, 0) & !before),
+                None => self.gaps.of(object).unwrap_or(0),
+            };
+            let gaps = gaps_now();
+            if gaps & touched == 0 {
+                // An object that is known to lack these parts is not asked, so this hides nothing from other writes.
+                let hidden = if self.gaps.of(object).is_some() { touched } else { 0 };
+                let (before, generation) = (self.gaps.change(object, hidden), self.gaps.generation());
+                let gaps = match self.edit_existing(extent, edit, at.clone()).await {
+                    Ok(true) => break,
+                    Ok(false) => all.mask,
+                    Err(error) if error.is_gap() => self.gaps_of(object).await?.unwrap_or(all).mask,
+                    Err(error) => return Err(error),
+                };
+                self.gaps.learn(object, gaps, generation);
+                reported = Some((gaps, before));
+                continue;
+            }
+            let (mut parts, mut turn) = (gaps & touched, None);
+            if parts & !whole != 0 {
+                turn = self.copy_ups.begin(object);
+                let Some(turn) = &turn else {
+                    self.copy_ups.wait_for(object, u64::MAX).await;
+                    continue;
+                };
+                // Writes that have come together join this copy.
+                tokio::task::yield_now().await;
+                parts = gaps_now() & (touched | self.gaps.take_wanted(object));
+                turn.limit_to(parts | touched);
+            }
+            // Boxed, so that the future of each write stays small.
+            if Box::pin(self.fill(object, parts, Some((extent, edit)), at.clone())).await? {
+                break;
+            }
+            drop(turn);
+            reported = None;
+        }
+        self.gaps.change(object, touched);
+        Ok(())
+    }
+
+    /// Copies gaps from the parent, together with an edit. Returns `false`, and changes nothing, if the object has
+    /// other gaps than expected.
+    pub async fn fill(
+        &self,
+        object: u64,
+        parts: u64,
+        edit: Option<(Extent, &Edit)>,
+        at: At,
+    ) -> Result<bool, ImageError> {
+        let fill = Fill { parts: self.parts().with(parts), shared: 0, like: SnapId(0) };
+        let filled = match self.fill_as(object, fill, edit, at.clone()).await {
+            // The Ceph protocol is on.
+            Err(ImageError::Op(error)) if error.code() == Some(ErrorCode::OPNOTSUPP) => {
+                self.fill_as(object, Fill { parts: self.parts(), ..fill }, edit, at).await
+            }
+            filled => filled,
+        };
+        match filled {
+            Err(ImageError::Op(error))
+                if matches!(error.code(), Some(ErrorCode::EXIST | ErrorCode::REMOTE)) =>
+            {
+                Ok(false)
+            }
+            filled => filled.map(|()| true),
+        }
+    }
+
+    pub(super) async fn fill_as(
+        &self,
+        object: u64,
+        fill: Fill,
+        edit: Option<(Extent, &Edit)>,
+        at: At,
+    ) -> Result<(), ImageError> {
+        let edited = edit.map_or(0..0, |(extent, _)| extent.bytes());
+        let copied = fill.parts.with(fill.parts.mask & !fill.shared);
+        let wanted = subtract(&copied.ranges(), &[(edited.start, edited.end - edited.start)]);
+        let (mut ops, mut payload) = (vec![call("cairn", FILL, |out| fill.encode(out))], Payload::none());
+        self.gaps.change(object, fill.parts.mask);
+        let Copied { start, mut content, mut data, lost } =
+            self.copy_of(object, &wanted, edited.clone()).await?;
+        let mut own = edit.map(|(extent, edit)| self.operation(extent, edit));
+        if !content.is_empty() {
+            // The edit goes with its surroundings, so that the store has no block to merge.
+            let mut written = Vec::new();
+            if let Some((extent, Edit::Write(bytes, _))) = edit {
+                content[(extent.offset - start) as usize..][..bytes.len()].copy_from_slice(bytes);
+                (written, own) = (vec![(extent.offset, extent.len)], None);
+            }
+            if data.len() + 4 > OPS_MAX {
+                data = intersect(&wanted, &[(start, content.len() as u64)]);
+            }
+            let content = Bytes::from(content);
+            for (offset, len) in union(&data, &written) {
+                let bytes = content.slice((offset - start) as usize..(offset - start + len) as usize);
+                ops.push(OpKind::Write { offset, len }.into());
+                Segment::new(offset, bytes).into_iter().for_each(|segment| payload.push(segment));
+            }
+        }
+        if let Some((op, data)) = own {
+            ops.push(Op::from(op));
+            data.segments().iter().for_each(|segment| payload.push(segment.clone()));
+        }
+        // What the parent has lost must not become zeros.
+        ops.extend((!lost.is_empty()).then(|| mark_lost(&lost)));
+        let flags = if payload.is_empty() { OpFlags::FULL_TRY } else { OpFlags::default() };
+        self.data.operate_at(&data_object(&self.object_prefix, object), at, ops, payload, flags).await?;
+        Ok(())
+    }
+
+    /// Reads ranges of an object from the parent with one request. The content also has room for the bytes `edited`.
+    async fn copy_of(
+        &self,
+        object: u64,
+        wanted: &[(u64, u64)],
+        edited: std::ops::Range<u64>,
+    ) -> Result<Copied, ImageError> {
+        let Some((parent, covered)) = self.parent_of(object) else { return Ok(Copied::default()) };
+        let wanted = intersect(wanted, &[(0, covered)]);
+        let (Some(&(first, _)), Some((last, len))) = (wanted.first(), wanted.last()) else {
+            return Ok(Copied::default());
+        };
+        let (from, len) = (object * self.layout.object_len() + first, last + len - first);
+        let (read, lost) = parent.image.read_what_is_left(from, len).await?;
+        let edited = if edited.is_empty() { first..first } else { edited };
+        // Whole blocks, so that those of zeros stay holes.
+        let start = first.min(edited.start) / 4096 * 4096;
+        let mut content = vec![0; ((first + len).max(edited.end) - start) as usize];
+        content[(first - start) as usize..][..read.len()].copy_from_slice(&read);
+        let data =
+            data_ranges(&content).into_iter().map(|range| (start + range.start as u64, range.len() as u64));
+        let data = intersect(&data.collect::<Vec<_>>(), &wanted);
+        let lost: Vec<_> = lost.into_iter().map(|(at, len)| (first + at, len)).collect();
+        Ok(Copied { start, content, data, lost: intersect(&lost, &wanted) })
+    }
+}
