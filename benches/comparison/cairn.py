@@ -70,6 +70,15 @@ class Cairn:
     def remove(self, image):
         self.run("image", "rm", "--now", f"p/{image}")
 
+    def snapshot(self, image: str) -> None:
+        self.run("image", "snap", "create", f"p/{image}@base")
+
+    def remove_snapshot(self, image: str) -> None:
+        self.run("image", "snap", "rm", f"p/{image}@base")
+
+    def clone(self, parent: str, image: str, mib: int) -> None:
+        self.run("image", "clone", f"p/{parent}@base", f"p/{image}")
+
     @contextlib.contextmanager
     def serving(self, protocol, image):
         socket, log = WORK / "gateway.sock", WORK / "gateway.log"

@@ -55,6 +55,17 @@ class Ceph:
     def remove(self, image):
         run("rbd", "--id", "test", "rm", image)
 
+    def snapshot(self, image: str) -> None:
+        run("rbd", "--id", "test", "snap", "create", f"{image}@base")
+        run("rbd", "--id", "test", "snap", "protect", f"{image}@base")
+
+    def remove_snapshot(self, image: str) -> None:
+        run("rbd", "--id", "test", "snap", "unprotect", f"{image}@base")
+        run("rbd", "--id", "test", "snap", "rm", f"{image}@base")
+
+    def clone(self, parent: str, image: str, mib: int) -> None:
+        run("rbd", "--id", "test", "clone", f"{parent}@base", image, *self.image_options)
+
     def fio(self, image):
         return contextlib.nullcontext(["--ioengine=rbd", "--clientname=test", "--pool=rbd", f"--rbdname={image}"])
 

@@ -3,9 +3,12 @@
 import contextlib
 import json
 import os
+from typing import Any, Iterator
 
 from machine import WORK, Failure, metered, network_bytes, run
 from options import MIB
+
+THROUGH_LIBRARY = ("library", "other", "plain", "coded")
 
 
 class RawDisk:
@@ -23,6 +26,7 @@ class RawDisk:
 
 def fio(target, pattern, block_bytes, depth, *more):
     job = [f"--rw={pattern}", f"--bs={block_bytes}", f"--iodepth={depth}", "--randrepeat=0", "--norandommap"]
+    job += ["--rwmixread=70"] if pattern == "randrw" else []
     return ["fio", "--output-format=json", "--name=load", "--thread", "--disk_util=0", *target, *job, *more]
 
 
@@ -44,11 +48,26 @@ def temporary_image(cluster, mib):
 
 
 @contextlib.contextmanager
+def temporary_clone(cluster: Any, mib: int, count: int) -> Iterator[str]:
+    """Yields the last of a chain of empty clones, whose first parent is written in full."""
+    with contextlib.ExitStack() as stack:
+        image: str = stack.enter_context(temporary_image(cluster, mib))
+        write_strided(cluster, image, mib, MIB, MIB)
+        for number in range(count):
+            parent, image = image, f"clone{number}"
+            cluster.snapshot(parent)
+            stack.callback(cluster.remove_snapshot, parent)
+            cluster.clone(parent, image, mib)
+            stack.callback(cluster.remove, image)
+        yield image
+
+
+@contextlib.contextmanager
 def client(system, cluster, image, load, seconds):
     """Yields the command of a load."""
     _, pattern, block_bytes, depth = load
     duration = f"{seconds * 1000:.0f}ms"
-    if system in ("library", "other", "plain", "coded"):
+    if system in THROUGH_LIBRARY:
         sizes = ["--block-size", f"{block_bytes // 1024}KiB", "--depth", depth, "--duration", duration]
         # The other build may be older than this option.
         if "--force" in cluster.run("bench", "image", "--help"):
@@ -66,9 +85,15 @@ def parse(output):
     # The engines of fio print notes before the document.
     result = json.loads(output[output.index("{"):])
     if "jobs" not in result:
-        return {"ops": result["ops"], "rate": result["ops_per_s"], "p99_us": result["latency"]["p99_us"]}
-    side = max((result["jobs"][0][side] for side in ("read", "write")), key=lambda side: side["total_ios"])
-    return {"ops": side["total_ios"], "rate": side["iops"], "p99_us": side["clat_ns"]["percentile"]["99.000000"] / 1000}
+        tail = {key: result["latency"][key] for key in ("p99_us", "p999_us")}
+        return {"ops": result["ops"], "rate": result["ops_per_s"], **tail}
+    sides = [side for side in map(result["jobs"][0].get, ("read", "write")) if side["total_ios"]]
+
+    def slower_us(percentile: str) -> float:
+        return float(max(side["clat_ns"]["percentile"][percentile] for side in sides) / 1000)
+
+    ops, rate = (sum(side[key] for side in sides) for key in ("total_ios", "iops"))
+    return {"ops": ops, "rate": rate, "p99_us": slower_us("99.000000"), "p999_us": slower_us("99.900000")}
 
 
 def measure(system, cluster, image, load, seconds):

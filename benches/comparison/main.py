@@ -11,7 +11,7 @@ import tables
 from cairn import Cairn, CairnOnHosts
 from ceph import Ceph
 from machine import Failure, run, wait_for_idle_disks
-from options import LOADS, MIB, RECOVERIES, parse
+from options import CLONE_MIB, CLONES, LOADS, MIB, RECOVERIES, THIN_MIB, parse
 from vitastor import Vitastor
 
 
@@ -41,6 +41,10 @@ def turns(options, clusters):
     for load in options.loads:
         systems = [name for name in clusters if name != "raw"] if load in RECOVERIES else options.systems
         systems = [name for name in systems if name != "vitastor" or load in (*LOADS, "rebuild")]
+        if load in CLONES:
+            systems = [name for name in systems if name != "raw"]
+        if load == "mix":
+            systems = [name for name in systems if name not in loads.THROUGH_LIBRARY]
         for turn in range(max(options.rounds, options.long_rounds)):
             for at in range(len(systems)):
                 system = systems[(turn + at) % len(systems)]
@@ -59,8 +63,12 @@ def measure(load, system, cluster, options):
             if system == "coded":
                 cluster.wait_until_folded()
             return loads.measure(system, cluster, image, LOADS[load], options.sustained_seconds)
-    if load == "first":
-        with loads.temporary_image(cluster, options.image_mib) as image:
+    if load in CLONES:
+        with loads.temporary_clone(cluster, CLONE_MIB, CLONES[load]) as image:
+            wait_for_idle_disks()
+            return loads.measure(system, cluster, image, LOADS[load], seconds)
+    if load in ("first", "thin"):
+        with loads.temporary_image(cluster, THIN_MIB if load == "thin" else options.image_mib) as image:
             return loads.measure(system, cluster, image, LOADS[load], seconds)
     return loads.measure(system, cluster, "load", LOADS[load], seconds)
 

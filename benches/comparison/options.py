@@ -26,9 +26,19 @@ SIX_LOADS = {
 LOADS = {
     **SIX_LOADS,
     "write64k": Load("64 KiB write, depth 8", "randwrite", 64 * KIB, 8),
+    "write8k": Load("8 KiB write, depth 16", "randwrite", 8 * KIB, 16),
+    "write32k": Load("32 KiB write, depth 16", "randwrite", 32 * KIB, 16),
+    "mix": Load("70/30 mix of 4 KiB, depth 32", "randrw", 4 * KIB, 32),
+    "clone": Load("first 4 KiB write to a clone, depth 1", "randwrite", 4 * KIB, 1),
+    "clone64k": Load("sequential 64 KiB write to a clone, depth 8", "write", 64 * KIB, 8),
+    "chain": Load("4 KiB read through eight clones, depth 1", "randread", 4 * KIB, 1),
+    "thin": Load("first 4 KiB write to 64 GiB, depth 1", "randwrite", 4 * KIB, 1),
     "first": Load("first 4 KiB write, depth 1", "randwrite", 4 * KIB, 1),
     "sustained": Load("sustained 4 KiB write, depth 32", "randwrite", 4 * KIB, 32),
 }
+# The number of clones, each of the one before, on whose last a load runs.
+CLONES = {"clone": 1, "clone64k": 1, "chain": 8}
+CLONE_MIB, THIN_MIB = 512, 64 << 10
 RECOVERIES = {
     "log": "by log",
     "missed": "1,000 missed writes",
@@ -46,6 +56,7 @@ SYSTEMS = {
     "vitastor": "Vitastor",
     "raw": "raw disk",
 }
+EPILOG = "With TMPDIR=/dev/shm, the stores are in memory. Ctrl-C prints what is measured so far."
 
 
 def some_of(known):
@@ -77,7 +88,7 @@ def prefix(path: str) -> Path:
 
 
 def parse():
-    parser = argparse.ArgumentParser("benches/compare", epilog="Ctrl-C prints what is measured so far.")
+    parser = argparse.ArgumentParser("benches/compare", epilog=EPILOG)
     add = parser.add_argument
     add("--systems", **some_of(SYSTEMS))
     add("--loads", default=[*LOADS, *RECOVERIES], **some_of([*LOADS, *RECOVERIES]))
@@ -86,7 +97,7 @@ def parse():
     add("--seconds", **at_least(1.0, 4, "length of a run"))
     add("--sustained-seconds", **at_least(1.0, 60, "length of a run of sustained writes"))
     add("--image-mib", **at_least(16, 1024, "size of the image"))
-    add("--sustained-mib", **at_least(16, 3840, "size of the image for sustained writes"))
+    add("--sustained-mib", **at_least(16, 3840, "size of the image for sustained writes: the large working set"))
     add("--no-read-cache", action="store_true", help="turn off the read cache of cairn's OSDs; Vitastor has none")
     add("--vitastor", type=prefix, metavar="PREFIX", help="where Vitastor is installed, such as /usr")
     add("--other", type=program, metavar="FILE", help="another build of cairn, measured through its library")

@@ -63,11 +63,23 @@ class Vitastor:
         identity = ["--config_path", CONF, "--osd_num", osd + 1, "--bind_address", "127.0.0.1"]
         return spawn(file.name, self.bin / "vitastor-osd", *identity, *layout, *CHECKSUMS, *DURABLE)
 
+    def cli(self, *arguments: str) -> None:
+        run(self.bin / "vitastor-cli", "--config_path", CONF, *arguments)
+
     def create(self, image: str, mib: int) -> None:
-        run(self.bin / "vitastor-cli", "--config_path", CONF, "create", "-s", f"{mib}M", image)
+        self.cli("create", "-s", f"{mib}M", image)
 
     def remove(self, image: str) -> None:
-        run(self.bin / "vitastor-cli", "--config_path", CONF, "rm", image)
+        self.cli("rm", "--matching", image, f"{image}@*")
+
+    def snapshot(self, image: str) -> None:
+        self.cli("snap-create", f"{image}@base")
+
+    def remove_snapshot(self, image: str) -> None:
+        """It goes with its image, since it would be merged into that first."""
+
+    def clone(self, parent: str, image: str, mib: int) -> None:
+        self.cli("create", "-s", f"{mib}M", "--parent", f"{parent}@base", image)
 
     def fio(self, image: str) -> ContextManager[list[str]]:
         return contextlib.nullcontext([f"--ioengine={self.engine}", f"--conf={CONF}", f"--image={image}", "--direct=1"])

@@ -8,10 +8,11 @@ use std::mem::MaybeUninit;
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
-const USAGE: &str = "usage: vhost-load SOCKET read|write|randread|randwrite BYTES DEPTH SECONDS";
+const USAGE: &str = "usage: vhost-load SOCKET read|write|randread|randwrite|randrw BYTES DEPTH SECONDS";
 
 struct Load {
-    is_write: bool,
+    /// Share of writes, in percent.
+    writes: u64,
     is_random: bool,
     block_len: usize,
     depth: usize,
@@ -21,11 +22,14 @@ struct Load {
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [socket, pattern, block_len, depth, seconds] = &arguments[..] else { return Err(USAGE.into()) };
-    if !["read", "write", "randread", "randwrite"].contains(&pattern.as_str()) {
-        return Err(USAGE.into());
-    }
+    let writes = match pattern.as_str() {
+        "read" | "randread" => 0,
+        "randrw" => 30,
+        "write" | "randwrite" => 100,
+        _ => return Err(USAGE.into()),
+    };
     let load = Load {
-        is_write: pattern.ends_with("write"),
+        writes,
         is_random: pattern.starts_with("rand"),
         block_len: block_len.parse::<NonZeroUsize>()?.get(),
         depth: depth.parse::<NonZeroUsize>()?.get(),
@@ -35,8 +39,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     latencies.sort_unstable();
     let ops = latencies.len();
     let p99_us = latencies.get(ops * 99 / 100).ok_or("no request was sent")?.as_micros();
+    let p999_us = latencies[ops * 999 / 1000].as_micros();
     let rate = ops as f64 / elapsed.as_secs_f64();
-    println!(r#"{{"ops": {ops}, "ops_per_s": {rate}, "latency": {{"p99_us": {p99_us}}}}}"#);
+    println!(r#"{{"ops": {ops}, "ops_per_s": {rate}, "latency": {{"p99_us": {p99_us}, "p999_us": {p999_us}}}}}"#);
     Ok(())
 }
 
@@ -69,7 +74,7 @@ fn run(socket: &str, load: &Load) -> Result<(Vec<Duration>, Duration), Box<dyn E
             let block = if load.is_random { random.hash_one(sent) } else { sent } % blocks;
             let (offset, buffer) = (block * block_len as u64, (memory.addr + slot * block_len) as *mut u8);
             (sent, sent_at[slot]) = (sent + 1, Instant::now());
-            match load.is_write {
+            match random.hash_one(!sent) % 100 < load.writes {
                 true => queue.write(offset, buffer, block_len, slot, ReqFlags::empty()),
                 false => queue.read(offset, buffer, block_len, slot, ReqFlags::empty()),
             }
