@@ -22,7 +22,7 @@ step hostile 20 "10 million damaged messages of each kind"
 step targets 11 "each fuzz target for 10 million inputs or ten minutes"
 
 part clusters "real clusters under faults, growth and random operators; the web UI"
-step counts 1 "the instructions of a read and a write, against their limits"
+step counts 2 "the instructions of a read and a write in OSDs of all sizes and in clients, against their limits"
 step thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 step growth 1 "a cluster grows from 3 to 12 unequal OSDs under fio, and is filled to 85 % of its raw space"
 step processes 8 "real clusters: thousands of snapshots, twenty failovers and twenty live migrations"
@@ -83,7 +83,7 @@ prepare() {
   case $1 in
     seeds | hostile) cargo test --no-run --quiet --profile long "${simulations[@]}" --all-features --locked ;;
     targets) tests/run/fuzz --build ;;
-    counts) cargo build --release --locked -p counts ;;
+    counts) cargo build --release --locked -p counts && prepare guest ;;
     profiles | coded | paths | partial | ageing) cargo build --profile long --locked -p sim ;;
     guest | folding | ceph-tests | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
     thrasher) prepare guest && prepare cores ;;
@@ -147,7 +147,8 @@ run_round() {
     profiles:*) simulate "$(turn heavy wide images full growth)" ;;
     partial:*) simulate "$(turn partial partial-wide)" ;;
     paths:*) simulate "$(turn light images heavy)" --compare-paths ;;
-    counts:*) benches/counts/run ;;
+    counts:1) benches/counts/run ;;
+    counts:2) benches/counts/clients ;;
     thrasher:*)
       CAIRN_SEED=$seed CAIRN_TESTED_PROGRAM=${CAIRN_PROGRAM:-target/release/cairn} \
         long --run-ignored only -E 'test(/^thrasher::/)' --no-capture
