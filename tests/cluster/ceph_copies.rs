@@ -156,3 +156,38 @@ fn every_copy_has_the_metadata_of_its_image() {
     }
     assert_eq!(list("other/a"), (wanted, owner));
 }
+
+#[test]
+fn librbd_reads_each_version_of_a_clone_from_before_the_protocol() {
+    let cluster = Cluster::new();
+    play(&cluster, "up --detach --mons 1 --osd-size 1GiB");
+    create_disk(&cluster);
+    play(&cluster, "image snap create vms/a@base\nimage clone vms/a@base vms/b");
+    let mut served = Served::start(&cluster, "vms/b");
+    let mut nbd = Nbd::connect(&served.socket).unwrap();
+    let (mut content, mut versions) = (vec![1; LEN], Vec::new());
+    let mut write = |n: usize| {
+        let (offset, data) = (n * 200 * 1024, [n as u8 + 2; 4096]);
+        nbd.send(0, Command::Write { offset: offset as u64, data: &data }).unwrap();
+        assert_eq!(nbd.reply().unwrap(), (0, 0));
+        content[offset..offset + 4096].copy_from_slice(&data);
+        content.clone()
+    };
+    for n in 0..3 {
+        versions.push((format!("vms/b@{n}"), write(n)));
+        play(&cluster, &format!("image snap create vms/b@{n}"));
+    }
+    write(3);
+    assert!(cluster.ok(&["image", "info", "vms/b"]).contains("partial-copy-up"));
+
+    play(&cluster, "ceph enable");
+    write(4);
+    // An object that did not exist yet.
+    versions.push(("vms/b".into(), write(LEN / (200 * 1024) - 1)));
+    drop(nbd);
+    served.stop();
+    let client = CephClient::operator(&cluster, "op");
+    for (name, content) in versions {
+        assert!(client.run(&format!("rbd export {name} -")).stdout == content, "{name}");
+    }
+}

@@ -144,7 +144,7 @@ fn an_orphan_and_its_clones_name_the_cause() {
         pools.remove_pool(GOLDEN);
         let orphan = |name| Some(ImageError::Orphan { image: format!("vms/{name}"), pool: GOLDEN });
         assert_eq!(web.read(0, BLOCK).await.err(), orphan("web"));
-        assert_eq!(web.write(0, block(2)).await.err(), orphan("web"));
+        assert_eq!(web.write(0, block(2).slice(..512)).await.err(), orphan("web"));
         assert_eq!(Image::open(&io, "test", OpenMode::ReadOnly).await.err(), orphan("test"));
         remove(&io, "test", |_, _| {}).await.unwrap();
         web.remove_snapshot("s").await.unwrap();

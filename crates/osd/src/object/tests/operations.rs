@@ -182,7 +182,8 @@ fn the_kind_is_that_of_its_operations() {
     for (ops, expected) in [
         (vec![OpKind::Stat], Ok(Kind::Read)),
         (vec![write(), xattr("a", 1)], Ok(Kind::Write)),
-        (vec![OpKind::Stat, write()], Ok(Kind::ReadWrite)),
+        (vec![OpKind::Stat, write()], Ok(Kind::Write)),
+        (vec![write(), OpKind::Stat], Ok(Kind::ReadWrite)),
         (vec![OpKind::Delete], Ok(Kind::ReadWrite)),
         (vec![call("rbd", "get_size")], Ok(Kind::Read)),
         (vec![call("rbd", "set_size")], Ok(Kind::ReadWrite)),

@@ -100,7 +100,8 @@ fn a_scrub_counts_only_with_all_shards_and_goes_on_at_the_next_primary() {
         world.start(Proc::Osd(holder));
         while world.verifier.shard_sums < 3 * 6 {
             world.read(0, 0, 512)?;
-            world.advance_by(200)?;
+            // A client counts as active for 100 ms.
+            world.advance_by(50)?;
         }
         for _ in 0..8 {
             world.read(0, 0, 512)?;
