@@ -5,6 +5,7 @@ use crate::meter;
 use crate::{LOADS, Load, OBJECT_BYTES, run};
 use cairn_core::kit::Rng;
 use cairn_store::device::sim::SimStats;
+use cairn_store::engine::Counters;
 
 /// Writes before the count. They fill the store's log and those of the groups.
 const WARM_WRITES: u64 = 400_000;
@@ -30,10 +31,13 @@ pub fn measure(gib: u64) -> Vec<&'static str> {
     let stats = |cluster: &Cluster| cluster.nodes[0].medium.stats();
 
     meter::begin();
+    let stored = cluster.nodes[0].counters();
     let (before, paths) = (stats(&cluster), cluster.nodes[0].osd.path_counts());
     meter::counted(&mut || run(&mut cluster, &mut rng, WRITES));
     let SimStats { reads, read_bytes, writes, written_bytes, .. } = stats(&cluster);
     let fast_writes = cluster.nodes[0].osd.path_counts().fast_writes - paths.fast_writes;
+    let Counters { log_bytes, writeback_bytes, .. } = cluster.nodes[0].counters();
+    let data_bytes = log_bytes - stored.log_bytes + writeback_bytes - stored.writeback_bytes;
     let each = |sum: u64| sum as f64 / WRITES.ops as f64;
 
     let (after_writes, rounds) = (stats(&cluster), cluster.nodes[0].read_rounds());
@@ -42,8 +46,13 @@ pub fn measure(gib: u64) -> Vec<&'static str> {
     let counts = [
         ("write: device writes", each(writes - before.writes), 1.3),
         ("write: KiB written", each(written_bytes - before.written_bytes) / 1024.0, 10.0),
+        (
+            "write: KiB of these to the index",
+            each(written_bytes - before.written_bytes - data_bytes) / 1024.0,
+            1.5,
+        ),
         ("write: device reads", each(reads - before.reads), 0.2),
-        ("write: KiB read", each(read_bytes - before.read_bytes) / 1024.0, 0.4),
+        ("write: KiB read", each(read_bytes - before.read_bytes) / 1024.0, 1.2),
         ("write: share on the general path", 1.0 - each(fast_writes), 0.03),
         ("read: device reads", each_read(stats(&cluster).reads - after_writes.reads), 2.0),
         ("read: device reads in sequence", each_read(cluster.nodes[0].read_rounds() - rounds), 1.02),

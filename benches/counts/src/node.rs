@@ -144,6 +144,10 @@ impl Node {
         }
     }
 
+    pub fn counters(&self) -> cairn_store::engine::Counters {
+        self.engine.counters()
+    }
+
     /// Number of times that the device was waited for, if reads come one by one.
     pub fn read_rounds(&self) -> u64 {
         self.rounds.ended.load(Relaxed) + self.medium.stats().reads - self.rounds.reads.load(Relaxed)

@@ -104,6 +104,9 @@ impl Extents {
     /// These extents with other slots from place `first` on.
     pub(crate) fn with(&self, first: usize, slots: &[Slot]) -> Extents {
         let mut new = Extents::default();
+        if self.0.len() > 1 {
+            new.0.reserve_exact(self.0.len() + 2);
+        }
         for extent in self.0.iter().map_while(|extent| extent.within(0..first)) {
             new.push(extent);
         }

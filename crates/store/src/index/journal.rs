@@ -16,9 +16,11 @@ use std::sync::Arc;
 pub(super) const JOURNALS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("journals");
 pub(super) const CHUNKS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("journal_chunks");
 
-/// Length of the entries in a chunk, bytes. A longer entry has a chunk of its own.
-/// With its key it must stay below 64 KiB, because pages of the index have powers of two.
-const CHUNK_BYTES: usize = 63 << 10;
+/// Lengths of the pages for chunks, in bytes. Pages of the index have powers of two.
+const PAGE_BYTES_MIN: usize = 16 << 10;
+const PAGE_BYTES_MAX: usize = 64 << 10;
+/// Room in a page for its header, and for the key and header of its chunk.
+const PAGE_HEADER_BYTES: usize = 64;
 
 type Chunks<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
@@ -69,10 +71,12 @@ fn remove(
         return Ok(());
     }
     let (first, end) = (chunk_key(pg, first), chunk_key(pg, end));
-    let range = &first[..]..&end[..];
-    for entry in chunks.extract_if(range, |_, _| true).map_err(IndexError)? {
-        let (key, value) = entry.map_err(IndexError)?;
-        tally.sub(Some(key.value().len() + value.value().len()));
+    // One by one, which writes fewer pages than `extract_if`.
+    let listed = chunks.range(&first[..]..&end[..]).map_err(IndexError)?;
+    let keys = listed.map(|entry| entry.map(|(key, _)| key.value().to_vec())).collect::<Result<Vec<_>, _>>();
+    for key in keys.map_err(IndexError)? {
+        let old = chunks.remove(&key[..]).map_err(IndexError)?;
+        tally.sub(old.map(|old| key.len() + old.value().len()));
     }
     Ok(())
 }
@@ -92,6 +96,12 @@ fn put(
     Ok(())
 }
 
+/// Most bytes of entries in the next chunk, if so many are left: what fills a page. A longer entry has a chunk of its own.
+fn chunk_bytes(left: usize) -> usize {
+    let page_bytes = 1 << (left + left / 8 + PAGE_HEADER_BYTES).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX).ilog2();
+    page_bytes - PAGE_HEADER_BYTES
+}
+
 /// Stores new entries that are consecutive, and removes what the index had for their numbers.
 fn replace(
     chunks: &mut Chunks<'_>,
@@ -106,10 +116,10 @@ fn replace(
     remove(chunks, pg, (first, end), tally)?;
     let mut rest = entries;
     while !rest.is_empty() {
-        let mut bytes = 0;
+        let (mut bytes, most) = (0, chunk_bytes(rest.iter().map(|entry| 4 + entry.len()).sum()));
         let is_over = |entry: &Bytes| {
             bytes += 4 + entry.len();
-            bytes - 4 > CHUNK_BYTES
+            bytes > most
         };
         let count = rest.iter().position(is_over).map_or(rest.len(), |over| over.max(1));
         put(chunks, pg, end - rest.len() as u64, &rest[..count], tally)?;

@@ -11,9 +11,9 @@ use rustc_hash::FxHashMap;
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
-/// Changed checksums for which one page is folded. That reads 4 KiB and writes 8, and a page holds 16 of them in
+/// Changed checksums for which one page is folded. That reads 4 KiB and writes 8, and a page holds 24 of them in
 /// memory on average.
-const CHANGES_PER_FOLD: usize = 32;
+const CHANGES_PER_FOLD: usize = 48;
 /// Number of newer checksums from which a page is folded at once. Large writes reach it.
 const DENSE: usize = 256;
 /// Memory for a page that has newer checksums, and for each of these with its share of unused capacity, in bytes.
@@ -140,6 +140,7 @@ impl Checksums {
             if !mem::replace(&mut page.is_changed, true) {
                 self.changed.push(number);
             }
+            page.newer.reserve(here.len());
             for (place, &crc) in (first..).zip(here) {
                 self.newer += usize::from(page.set(Newer { crc, place, is_listed: false }));
             }

@@ -60,6 +60,10 @@ pub type OmapEntries = BTreeMap<(u64, Bytes), Option<Bytes>>;
 /// Reference counts are small and close together, so that several cost a checkpoint as much as one other entry.
 const REFS_PER_ENTRY: usize = 16;
 
+/// The same for entries of journals, which a checkpoint only appends, and for heads, most of which become deltas.
+const JOURNAL_ENTRIES_PER_ENTRY: usize = 8;
+const HEADS_PER_ENTRY: usize = 2;
+
 /// Changed checksums that count as one entry. They stay in memory until a checkpoint, up to 12 MiB of them.
 const CHECKSUMS_PER_ENTRY: usize = 64;
 
@@ -469,9 +473,11 @@ impl State {
 
     /// Number of index entries changed since the last batch.
     pub fn dirty_entries(&self) -> usize {
-        let others = self.omap.len() + self.journal_changes + self.refs_dirty / REFS_PER_ENTRY;
+        let appended = self.journal_changes / JOURNAL_ENTRIES_PER_ENTRY;
+        let others = self.omap.len() + appended + self.refs_dirty / REFS_PER_ENTRY;
+        let heads = self.heads.dirty_len() / if self.has_extents { HEADS_PER_ENTRY } else { 1 };
         let shards = self.shards.dirty_len().max(self.checksums.changes() / CHECKSUMS_PER_ENTRY);
-        self.heads.dirty_len() + shards + self.dirty_family_blocks / SHARD_BLOCKS + others
+        heads + shards + self.dirty_family_blocks / SHARD_BLOCKS + others
     }
 
     /// Memory of cached index entries, in bytes.
@@ -505,7 +511,7 @@ impl State {
         // A delta would leave the shard in its old table.
         let (shard_deltas, shards) =
             self.shards.take_changes(if self.is_converting() { 0 } else { aim_bytes });
-        let (checksum_deltas, checksums) = self.checksums.take_changes(aim_bytes, self.cache_bytes / 8);
+        let (checksum_deltas, checksums) = self.checksums.take_changes(aim_bytes, self.cache_bytes / 5);
         let batch = Batch {
             has_extents: self.has_extents,
             checksums,
