@@ -147,11 +147,12 @@ impl Canary {
             Canary::Paxos(_) | Canary::EndMonEarly => Profile::Monitors,
             Canary::TakeLockWithoutBlocklist
             | Canary::TakeLockWithOldMap
-            | Canary::Image(_)
             | Canary::Store(Store::EarlySharedFree | Store::WrongOverlap)
             | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
-            Canary::Pg(Group::StaleHandle) => Profile::Light,
+            Canary::Image(_) | Canary::Pg(Group::StaleHandle | Group::OverlappingReadPasses) => {
+                Profile::Light
+            }
             Canary::Coding(_) | Canary::Placement(Mon::HoldersNotInherited) => Profile::Coded,
             Canary::Placement(_)
             | Canary::NoHysteresis

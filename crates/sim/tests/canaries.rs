@@ -83,7 +83,7 @@ canaries! {
     blind_monitors: "blind-monitors", 6;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
-    overlapping_read_passes: "overlapping-read-passes", 1;
+    overlapping_read_passes: "overlapping-read-passes", 25;
     commit_after_k_shards: "commit-after-k-shards", 8;
     drop_before_commit: "drop-before-commit", 19;
     drop_what_a_clone_names: "drop-what-a-clone-names", 9;
@@ -98,6 +98,6 @@ canaries! {
     discard_keeps_bit: "discard-keeps-bit", 5;
     patch_in_place: "patch-in-place", 19;
     holders_not_inherited: "holders-not-inherited", 4;
-    map_outlives_lock: "map-outlives-lock", 1;
-    flatten_leaves_gaps: "flatten-leaves-gaps", 1;
+    map_outlives_lock: "map-outlives-lock", 31;
+    flatten_leaves_gaps: "flatten-leaves-gaps", 16;
 }
