@@ -81,7 +81,7 @@ impl Pg {
         }
         let head = object.head();
         if let Some(dirty) = self.trimmed.between(object, have, need) {
-            return Some(Patch { have, dirty: union(dirty.to_vec()) });
+            return Some(Patch { have, dirty: union(dirty) });
         }
         let mut at = if object.snap == SnapId::HEAD { need } else { self.cloned_version(object, need)? };
         let mut dirty = Vec::new();

@@ -4,7 +4,7 @@
 //! Each copy keeps them while its group is not clean, and only in memory. Without them, objects move whole.
 
 use crate::log::{EntryKind, LogEntry};
-use crate::patch::{DirtyRange, merged};
+use crate::patch::DirtyRange;
 use crate::version::Version;
 use crate::{Canary, Pg};
 use cairn_types::{ObjectKey, SnapId};
@@ -24,7 +24,8 @@ struct Changes {
     from: Version,
     /// Version of the object after them.
     to: Version,
-    dirty: Vec<DirtyRange>,
+    /// Ascending ranges, each with its newest change. The absent copy has those that were logged before it left.
+    dirty: Vec<(DirtyRange, Version)>,
 }
 
 impl Changes {
@@ -32,16 +33,24 @@ impl Changes {
         ENTRY_BYTES + object.names_len() + size_of_val(&self.dirty[..])
     }
 
-    fn add(&mut self, range: DirtyRange) {
-        let first = self.dirty.partition_point(|other| other.end < range.begin);
-        let end = self.dirty.partition_point(|other| other.begin <= range.end);
-        let with = |all: DirtyRange, other: &DirtyRange| all.with(other.begin.into(), other.end.into());
-        let joined = self.dirty[first..end].iter().fold(range, with);
-        self.dirty.splice(first..end, [joined]);
-        let mut gap = 4_096_u32;
+    fn add(&mut self, range: DirtyRange, version: Version) {
+        let first = self.dirty.partition_point(|(other, _)| other.end <= range.begin);
+        let end = self.dirty.partition_point(|(other, _)| other.begin < range.end);
+        let covered = &self.dirty[first..end];
+        let before = covered.first().map(|&(other, at)| (DirtyRange { end: range.begin, ..other }, at));
+        let after = covered.last().map(|&(other, at)| (DirtyRange { begin: range.end, ..other }, at));
+        let parts = [before, Some((range, version)), after].into_iter().flatten();
+        self.dirty.splice(first..end, parts.filter(|(part, _)| part.begin < part.end));
+        let mut gap = 0_u32;
         while self.dirty.len() > RANGES_MAX {
-            self.dirty = merged(std::mem::take(&mut self.dirty), gap);
-            gap = gap.saturating_mul(2);
+            self.dirty.dedup_by(|(next, next_at), (last, at)| {
+                let joins = next.begin <= last.end.saturating_add(gap);
+                if joins {
+                    (last.end, *at) = (next.end, (*at).max(*next_at));
+                }
+                joins
+            });
+            gap = gap.saturating_mul(2).max(4_096);
         }
     }
 }
@@ -58,12 +67,13 @@ pub(crate) struct Trimmed {
 
 impl Trimmed {
     /// The bytes in which version `at` of an object may differ from version `have` of its head.
-    pub fn between(&self, object: &ObjectKey, have: Version, at: Version) -> Option<&[DirtyRange]> {
+    pub fn between(&self, object: &ObjectKey, have: Version, at: Version) -> Option<Vec<DirtyRange>> {
         let changes = self.objects.get(object).filter(|changes| changes.to == at)?;
         let run = self.runs.get(self.runs.partition_point(|(_, last)| *last < have));
         let is_in_history = run.is_some_and(|(first, _)| *first <= have);
+        let missed = changes.dirty.iter().filter(|(_, changed)| *changed > have).map(|(range, _)| *range);
         (have == changes.from || (is_in_history && changes.from < have && have < at))
-            .then_some(&changes.dirty)
+            .then(|| missed.collect())
     }
 
     fn add(&mut self, entry: &LogEntry, bytes_max: usize) {
@@ -96,7 +106,7 @@ impl Trimmed {
                     changes.dirty.clear();
                 }
                 if dirty.begin < dirty.end {
-                    changes.add(dirty);
+                    changes.add(dirty, entry.version);
                 }
                 changes
             }

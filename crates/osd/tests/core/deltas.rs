@@ -142,6 +142,8 @@ fn a_replica_that_has_missed_more_than_the_log_holds_gets_only_the_blocks_that_i
         world.start_all();
         let names: Vec<String> = (0..12).map(|n| format!("o{n}")).collect();
         names.iter().for_each(|name| drop(world.write(1, name, 0, &vec![1; 32 * BLOCK as usize])));
+        // The log still has some of these changes when the replica leaves.
+        names.iter().for_each(|name| drop(world.write(1, name, 0, &vec![99; 30 * BLOCK as usize])));
         stop(&mut world, AWAY);
         for round in 0..40 {
             if has_snapshot && round == 1 {
