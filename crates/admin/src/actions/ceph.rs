@@ -2,9 +2,11 @@
 
 use super::prelude::*;
 use crate::document::ceph::CephStatus;
-use crate::last_replicas::OBJECT_TIMEOUT;
 use cairn_client::{ObjectIo, image};
 use cairn_mon_api::ceph::{CephCommand, Key};
+
+/// Longest wait for one request. Many copies of 4 MiB run at once, maybe on busy hard disks.
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Enable the Ceph protocol for Proxmox, libvirt, QEMU, `rbd` and Linux
 ///
@@ -33,7 +35,7 @@ async fn complete_clones(admin: &Admin) -> anyhow::Result<()> {
     let map = admin.mon().osd_map().await?;
     let mut failed = Vec::new();
     for (id, pool) in &map.pools {
-        let io = admin.client().await?.pool_with_id(*id).await?.with_timeout(OBJECT_TIMEOUT);
+        let io = admin.client().await?.pool_with_id(*id).await?.with_timeout(COPY_TIMEOUT);
         // OSDs must refuse new gaps from now on.
         io.catch_up(map.epoch).await?;
         for io in image::namespaces(&io).await.with_context(|| format!("cannot list pool {}", pool.name))? {
