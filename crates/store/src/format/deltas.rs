@@ -10,13 +10,10 @@ pub enum Kind {
     Heads = 0,
     Shards = 1,
     Checksums = 2,
+    Families = 3,
 }
 
-impl Kind {
-    pub const ALL: [Kind; 3] = [Kind::Heads, Kind::Shards, Kind::Checksums];
-}
-
-/// The new value of a head or a shard. An empty one says that the table has it.
+/// The new value of a head, a shard or a family. An empty one says that the table has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EntryDelta {
     pub key: Bytes,

@@ -221,8 +221,9 @@ impl Walker<'_> {
         let Some(member) = self.state.member(key)? else { return self.state.shard(key.0, key.1) };
         self.members = self.members.wrapping_add(fingerprint(member));
         let (family, mut shard) = (self.state.family(member.family)?, Shard::default());
-        let own =
-            family.blocks.iter().filter(|block| block.members.trailing_zeros() == u32::from(member.bit));
+        let own = family
+            .blocks_of(member, 0..SHARD_BLOCKS)
+            .filter(|block| block.members.trailing_zeros() == u32::from(member.bit));
         own.for_each(|block| shard.slots[usize::from(block.place)] = block.reference());
         Ok(Some(Arc::new(shard)))
     }

@@ -37,7 +37,7 @@ pub struct Batch {
     /// Pages of checksums with their changes, in order.
     pub checksums: Vec<(u64, ChecksumChanges)>,
     /// Changes of the lists of deltas, by their [kind](crate::format::deltas::Kind).
-    pub deltas: [Appended; 3],
+    pub deltas: [Appended; 4],
     /// Shards that several objects have in common; `None` for those that none has any more.
     pub common_shards: Vec<(ShardKey, Option<Arc<Shard>>)>,
     /// Numbers of objects that have a common shard. Those that none has are removed.

@@ -22,7 +22,7 @@ pub struct Appended {
     pub parts: Vec<Vec<u8>>,
 }
 
-pub(super) fn commit(txn: &WriteTransaction, lists: &[Appended; 3], pace: &Pace) -> Result<(), StoreError> {
+pub(super) fn commit(txn: &WriteTransaction, lists: &[Appended], pace: &Pace) -> Result<(), StoreError> {
     for (kind, Appended { first, segment, parts }) in (0..).zip(lists) {
         if *first == 0 && parts.is_empty() {
             continue;

@@ -219,12 +219,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         known.map(|_| old.is_some())
     }
 
-    /// Returns the changed entries in order, which count as being committed from now on.
-    pub fn take_dirty(&mut self) -> Changed<K, V> {
-        self.committing = mem::take(&mut self.changed);
-        self.begin_commit()
-    }
-
+    /// Returns the entries for the table in order. They count as being committed from now on.
     fn begin_commit(&mut self) -> Changed<K, V> {
         let mut entries = Vec::with_capacity(self.committing.len());
         for place in &self.committing {
@@ -326,6 +321,13 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Cache<u32, u32> {
+        fn take_dirty(&mut self) -> Changed<u32, u32> {
+            self.committing = mem::take(&mut self.changed);
+            self.begin_commit()
+        }
+    }
 
     fn load(key: u32) -> impl FnOnce() -> Result<Option<u32>, ()> {
         move || Ok(Some(key * 10))

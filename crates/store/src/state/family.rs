@@ -35,14 +35,12 @@ impl State {
 
     pub(super) fn put_family(&mut self, number: u64, mut family: Family) {
         if self.has_extents {
-            for block in &mut family.blocks {
-                self.take_over(block.unit, std::mem::take(&mut block.crc));
-            }
+            family.take_checksums(|unit, crc| self.take_over(unit, crc));
         }
-        let (blocks, dirty) = (family.blocks.len(), self.families.dirty_len());
-        family.blocks.shrink_to(blocks + blocks / 8);
-        self.families.put(number, (blocks > 0).then(|| Arc::new(family)), self.generation);
-        self.dirty_family_blocks += (self.families.dirty_len() - dirty) * blocks.max(SHARD_BLOCKS);
+        let (runs, dirty) = (family.run_count(), self.families.dirty_len());
+        family.shrink();
+        self.families.put(number, (runs > 0).then(|| Arc::new(family)), self.generation);
+        self.dirty_family_runs += (self.families.dirty_len() - dirty) * runs.max(SHARD_BLOCKS);
         // Runs are split at both ends of a change.
         self.added_bytes += 4 * RUN_BYTES;
     }
@@ -76,15 +74,13 @@ impl State {
         };
         let mut family = self.take_family(member.family)?;
         let shard = family.shard(member);
-        for block in family.blocks.iter_mut().filter(|block| block.members & member.mask() != 0) {
+        for block in family.blocks_of(member, 0..SHARD_BLOCKS) {
             if block.is_joint() {
                 self.add_ref(block.unit, if block.counted { self.refs(block.unit)? } else { 1 });
-                block.counted = true;
             }
-            block.members &= !member.mask();
             self.added_bytes += 14;
         }
-        family.blocks.retain(|block| block.members != 0);
+        family.dismiss(member);
         self.put_family(member.family, family);
         Ok(Some(Arc::new(shard)))
     }
@@ -110,7 +106,7 @@ impl State {
                 family.add(member.mask(), place, *new);
             }
         }
-        let stays = family.blocks_of(member).any(Block::is_joint);
+        let stays = family.has_joint(member);
         let is_empty = family.members() & member.mask() == 0;
         self.put_family(member.family, family);
         if is_empty {
@@ -151,17 +147,17 @@ impl State {
             }
         };
         let (first_freed, mut last) = (self.freed.len(), None::<Block>);
-        for place in places {
-            self.let_go(family.release(to, place), true)?;
-            let Some(at) = family.find(from, place) else { continue };
-            let block = &mut family.blocks[at];
-            block.members |= to.mask();
+        if related.is_some() {
+            for place in places.clone() {
+                self.let_go(family.release(to, place), true)?;
+            }
+        }
+        family.share(from, to, places.clone());
+        for block in family.blocks_of(from, places) {
             // The mask of each run may get longer.
-            self.added_bytes += if last.replace(*block).is_some_and(|last| last.is_followed_by(block)) {
-                0
-            } else {
-                RUN_BYTES / 2
-            };
+            if !last.replace(block).is_some_and(|last| last.is_followed_by(&block)) {
+                self.added_bytes += RUN_BYTES / 2;
+            }
         }
         self.forget_freed(first_freed);
         self.put_family(from.family, family);
@@ -172,7 +168,7 @@ impl State {
     fn take_open_family(&mut self, key: ShardKey) -> Result<(Member, Family), Misfit> {
         if let Some(member) = self.member(key)? {
             let has_room =
-                |family: Arc<Family>| family.members() != u64::MAX && family.blocks.len() < BLOCKS_MAX;
+                |family: Arc<Family>| family.members() != u64::MAX && family.block_count() < BLOCKS_MAX;
             if has_room(self.family(member.family)?) {
                 return Ok((member, self.take_family(member.family)?));
             }

@@ -37,7 +37,7 @@ use crate::device::BlockingDevice;
 use crate::device::fetch::Fetching;
 use crate::engine::OpenOptions;
 use crate::error::StoreError;
-use crate::format::family::{Block, Family};
+use crate::format::family::Family;
 use crate::format::features::Features;
 use crate::format::span::Span;
 use crate::format::superblock::Superblock;
@@ -106,8 +106,8 @@ pub struct State {
     /// Whether batches write all entries to their tables, and leave no deltas.
     pub folds_all: bool,
     next_family: u64,
-    /// Number of blocks in the families that changed since the last batch was taken.
-    dirty_family_blocks: usize,
+    /// Number of runs in the families that changed since the last batch was taken.
+    dirty_family_runs: usize,
     /// Blocks that have not changed since a read began to copy them, by the number of that read.
     pub copying: BTreeMap<u64, Copying>,
     common: common::CommonShards,
@@ -211,9 +211,9 @@ impl State {
                 }
             }),
             families: Cache::new(cache_bytes / 4, |_, family: Option<&Family>| {
-                128 + family.map_or(0, |family| family.blocks.capacity() * size_of::<Block>())
+                176 + family.map_or(0, Family::heap_bytes)
             }),
-            dirty_family_blocks: 0,
+            dirty_family_runs: 0,
             copying: BTreeMap::new(),
             common: common::CommonShards::default(),
             omap: BTreeMap::new(),
@@ -245,6 +245,7 @@ impl State {
         };
         state.heads.load(&state.index, LOADED)?;
         state.shards.load(&state.index, LOADED)?;
+        state.families.load(&state.index, LOADED)?;
         state.load_journals()?;
         Ok((state, checkpoint))
     }
@@ -477,7 +478,7 @@ impl State {
         let others = self.omap.len() + appended + self.refs_dirty / REFS_PER_ENTRY;
         let heads = self.heads.dirty_len() / if self.has_extents { HEADS_PER_ENTRY } else { 1 };
         let shards = self.shards.dirty_len().max(self.checksums.changes() / CHECKSUMS_PER_ENTRY);
-        heads + shards + self.dirty_family_blocks / SHARD_BLOCKS + others
+        heads + shards + self.dirty_family_runs / SHARD_BLOCKS + others
     }
 
     /// Memory of cached index entries, in bytes.
@@ -501,27 +502,28 @@ impl State {
     pub fn take_batch(&mut self, next_seq: u64, log_position: u64) -> (Batch, Vec<Freed>) {
         let current = self.generation;
         self.refs_dirty = 0;
-        self.dirty_family_blocks = 0;
+        self.dirty_family_runs = 0;
         self.committing_omap = Arc::new(mem::take(&mut self.omap));
         let journals = self.take_journals();
         let refs = self.refs.iter().filter(|(_, (_, changed))| *changed == current);
         let (common_shards, shard_refs) = self.common.take_changes(current);
         let aim_bytes = self.delta_aim_bytes();
         let (head_deltas, heads) = self.heads.take_changes(aim_bytes);
-        // A delta would leave the shard in its old table.
-        let (shard_deltas, shards) =
-            self.shards.take_changes(if self.is_converting() { 0 } else { aim_bytes });
+        // A delta would leave its entry in the old table.
+        let converted_aim_bytes = if self.is_converting() { 0 } else { aim_bytes };
+        let (shard_deltas, shards) = self.shards.take_changes(converted_aim_bytes);
+        let (family_deltas, families) = self.families.take_changes(converted_aim_bytes);
         let (checksum_deltas, checksums) = self.checksums.take_changes(aim_bytes, self.cache_bytes / 5);
         let batch = Batch {
             has_extents: self.has_extents,
             checksums,
-            deltas: [head_deltas, shard_deltas, checksum_deltas],
+            deltas: [head_deltas, shard_deltas, checksum_deltas, family_deltas],
             collections: mem::take(&mut self.collection_changes),
             spans: mem::take(&mut self.span_changes),
             evicted: self.pending.take_evicted_changes(),
             heads,
             shards,
-            families: self.families.take_dirty(),
+            families,
             common_shards,
             shard_refs,
             dropped_omaps: mem::take(&mut self.dropped_omaps),

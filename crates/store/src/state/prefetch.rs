@@ -84,8 +84,7 @@ impl State {
                 }
                 Some(Stored::Member(member)) => {
                     let family = self.family(member.family)?;
-                    let own = family.blocks_of(*member).filter(|block| !block.is_joint());
-                    let mut changing = own.filter(|block| places.contains(&block.place.into()));
+                    let mut changing = family.blocks_of(*member, places).filter(|block| !block.is_joint());
                     changing.try_for_each(|block| refs(self, block.reference()))?;
                 }
             }

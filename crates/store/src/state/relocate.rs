@@ -63,7 +63,7 @@ impl State {
             };
             let (first_freed, mut family) = (self.freed.len(), self.take_family(member.family)?);
             for (place, new) in places.zip(slots) {
-                let old = family.blocks.remove(family.find(member, place).ok_or(HOLE)?);
+                let old = family.remove(member, place).ok_or(HOLE)?;
                 self.exchange(old.reference(), new, true)?;
                 family.add(old.members, place, new);
                 // The blocks that stay may be further apart.

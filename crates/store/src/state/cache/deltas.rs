@@ -1,4 +1,4 @@
-//! Changes of heads and shards that reach the index [as deltas](crate::state::delta_list).
+//! Changes of heads, shards and families that reach the index [as deltas](crate::state::delta_list).
 //!
 //! Only a new value for a key that the table has is put off, so listings need the table alone. The entry stays in the
 //! cache until it is folded.
@@ -7,6 +7,7 @@ use super::{Cache, Changed};
 use crate::error::StoreError;
 use crate::format::codec::{Malformed, Reader};
 use crate::format::deltas::{EntryDelta, Kind};
+use crate::format::family::Family;
 use crate::format::values::{Head, ShardKey};
 use crate::index::{Appended, Index, Stored};
 use crate::state::delta_list::{DELTA_BYTES_MAX, DeltaList};
@@ -66,6 +67,28 @@ impl Deferred for Stored {
         let key = (reader.number()?, reader.u32()?);
         reader.end()?;
         Ok((key, Stored::decode(value)?))
+    }
+}
+
+impl Deferred for Family {
+    type Key = u64;
+    const KIND: Kind = Kind::Families;
+
+    fn has_delta(&self) -> bool {
+        !self.has_checksums()
+    }
+
+    fn encode(out: &mut Vec<u8>, number: &u64, family: Option<&Family>) {
+        EntryDelta::encode(out, &number.to_le_bytes(), |out| {
+            out.extend(family.map(Family::encode).unwrap_or_default())
+        });
+    }
+
+    fn decode(key: Bytes, value: Bytes) -> Result<(u64, Family), Malformed> {
+        let mut reader = Reader::new(key);
+        let number = reader.number()?;
+        reader.end()?;
+        Ok((number, Family::decode(value)?))
     }
 }
 
