@@ -90,7 +90,7 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("cairn", "lost_get", ""),
     ("cairn", "lost_set", "1qq"),
     ("cairn", "gaps_get", ""),
-    ("cairn", "gaps_fill", "bqqq"),
+    ("cairn", "gaps_fill", "bbqq"),
     ("rbd", "create", "qbqs"),
     ("rbd", "set_size", "q"),
     ("rbd", "set_features", "qq"),

@@ -107,6 +107,14 @@ impl Pg {
         begins
     }
 
+    /// Begins and ends a read that needs nothing from the store. Returns whether it is to be answered now.
+    pub fn passes_fast_read(&mut self, now: Now, op: &ClientOp, is_for_replica: bool) -> bool {
+        let begins = self.begin_fast_read(now, op, is_for_replica);
+        let ends = begins && self.end_fast_read(now, op.id);
+        debug_assert_eq!(begins, ends, "nothing can have come to wait for it");
+        ends
+    }
+
     /// Ends a read that has its data. Returns whether it is to be answered now.
     pub fn end_fast_read(&mut self, now: Now, id: OpId) -> bool {
         self.allows_fast_path_at(now)

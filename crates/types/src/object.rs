@@ -62,10 +62,11 @@ impl ObjectKey {
         ObjectKey { order: object.hash.reverse_bits(), id: Arc::new(object) }
     }
 
+    /// Whether both are versions of the same object.
     #[inline]
-    pub fn is_of(&self, object: &ObjectId) -> bool {
+    pub fn has_name_of(&self, object: &ObjectId) -> bool {
         let same = |a: &str, b: &str| a.len() == b.len() && (a.is_empty() || a == b);
-        (self.hash, self.pool, self.snap) == (object.hash, object.pool, object.snap)
+        (self.hash, self.pool) == (object.hash, object.pool)
             && same(&self.namespace, &object.namespace)
             && same(&self.key, &object.key)
             && self.name == object.name

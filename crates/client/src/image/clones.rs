@@ -7,6 +7,7 @@ use super::call::{self, Header, call, output, run, run_even_full, well_formed};
 use super::catalog::{CreateOptions, begin_header, directory, forget};
 use super::data::{Nested, all_ended};
 use super::error::ImageError;
+use super::gaps::{FILL_RANGES_MAX, complete_if_missed};
 use super::names::{CHILDREN, DIRECTORY, FEATURE_PARTIAL_COPY_UP, UNFINISHED, data_object, header_object};
 use super::notice::{Part, Task};
 use super::object_map::Mark;
@@ -20,6 +21,7 @@ use crate::io::{At, ObjectIo, OpError};
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::OpKind;
+use cairn_wire::rbd::gaps::Parts;
 use cairn_wire::rbd::{Child, Parent, ParentSpec, Snapshot, UNPROTECTED};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::fmt;
@@ -190,7 +192,7 @@ async fn clone_after<I: ObjectIo, T>(
             attached => attached?,
         };
         match run(to, &header_object(&id), call::finish_clone(&header, &spec, snap.size)).await {
-            Ok(_) => Ok(prepared),
+            Ok(answer) => Ok((prepared, answer.epoch)),
             // Another client has removed the image in the meantime.
             Err(error) if matches!(error.code(), Some(ErrorCode::NOENT | ErrorCode::CANCELED)) => {
                 Err(ImageError::NotFound { pool: to.pool_name().into(), name: name.into() })
@@ -199,7 +201,10 @@ async fn clone_after<I: ObjectIo, T>(
         }
     };
     let error = match linked.await {
-        Ok(prepared) => return Ok(prepared),
+        Ok((prepared, epoch)) if partial != 0 => {
+            return complete_if_missed(to, name, &id, epoch).await.map(|()| prepared);
+        }
+        Ok((prepared, _)) => return Ok(prepared),
         Err(error) => error,
     };
     // What cannot be removed now is removed with the name, or when it is in the way.
@@ -540,20 +545,23 @@ impl<I: ObjectIo> Inner<I> {
         let name = data_object(&self.object_prefix, object);
         loop {
             let gaps = if self.has_gaps() && !crate::Canary::FlattenLeavesGaps.is_on() {
-                self.gaps_of(object).await?.map(|gaps| gaps.mask)
+                self.gaps_of(object).await?
             } else {
-                self.read_object_at(&name, At::Head, OpKind::Stat).await?.map(|_| 0)
+                self.read_object_at(&name, At::Head, OpKind::Stat).await?.map(|_| Parts::default())
             };
-            if gaps == Some(0) {
+            if gaps.is_some_and(|gaps| gaps.is_empty()) {
                 return Ok(());
             }
             self.mark(Mark { objects: object..object + 1, is_removal: false }).await?;
-            let Some(_turn) = self.copy_ups.begin(object) else {
-                self.copy_ups.wait_for(object, u64::MAX).await;
+            let Some(_turn) = self.copy_ups.begin(object, self.gaps.all()) else {
+                self.copy_ups.wait_for(object, 0..u64::MAX).await;
                 continue;
             };
             let is_copied = match gaps {
-                Some(gaps) => self.fill(object, gaps, None, at.clone()).await?,
+                Some(gaps) => {
+                    let parts = gaps.first_ranges(FILL_RANGES_MAX);
+                    self.fill(object, parts, None, at.clone()).await? && parts == gaps
+                }
                 None => self.copy_up(object, None, at.clone(), parent, covered).await?,
             };
             if is_copied {

@@ -10,18 +10,20 @@ use crate::io::{At, ObjectIo};
 use bytes::Bytes;
 use cairn_types::subtract;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind};
+use cairn_wire::rbd::gaps::Parts;
 use cairn_wire::{ErrorCode, Payload, Segment};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// The copies in flight, at most one for each object. This only saves work: OSDs refuse a second copy.
 #[derive(Debug, Default)]
 pub struct CopyUps {
-    /// Each channel has the mask of the parts that are copied, and closes when its copy has ended.
-    running: Mutex<BTreeMap<u64, watch::Receiver<u64>>>,
+    /// Each channel has the parts that are copied, and closes when its copy has ended.
+    running: Mutex<BTreeMap<u64, watch::Receiver<Parts>>>,
     ended: AtomicU64,
 }
 
@@ -29,31 +31,31 @@ pub struct CopyUps {
 pub struct Turn<'a> {
     all: &'a CopyUps,
     object: u64,
-    waiters: watch::Sender<u64>,
+    waiters: watch::Sender<Parts>,
 }
 
 impl Turn<'_> {
     /// Lets the writes to other parts of the object go on.
-    pub fn limit_to(&self, parts: u64) {
+    pub fn limit_to(&self, parts: Parts) {
         self.waiters.send_replace(parts);
     }
 }
 
 impl CopyUps {
     /// Returns `None` if another copy of the object is in flight.
-    pub fn begin(&self, object: u64) -> Option<Turn<'_>> {
+    pub fn begin(&self, object: u64, parts: Parts) -> Option<Turn<'_>> {
         let mut running = self.running.lock();
         let Entry::Vacant(entry) = running.entry(object) else { return None };
-        let (waiters, end) = watch::channel(u64::MAX);
+        let (waiters, end) = watch::channel(parts);
         entry.insert(end);
         Some(Turn { all: self, object, waiters })
     }
 
-    /// Waits for the end of the object's copy, if one with any of these parts is in flight.
-    pub async fn wait_for(&self, object: u64, parts: u64) {
+    /// Waits for the end of the object's copy, if one with any of these bytes is in flight.
+    pub async fn wait_for(&self, object: u64, bytes: Range<u64>) {
         let running = self.running.lock().get(&object).cloned();
         if let Some(mut end) = running {
-            let _closed = end.wait_for(|copied| copied & parts == 0).await.is_err();
+            let _closed = end.wait_for(|copied| !copied.touches(bytes.clone())).await.is_err();
         }
     }
 
@@ -80,12 +82,12 @@ impl<I: ObjectIo> Inner<I> {
         covered: u64,
     ) -> Result<(), ImageError> {
         let (_turn, ended_before) = loop {
-            self.copy_ups.wait_for(extent.object, u64::MAX).await;
+            self.copy_ups.wait_for(extent.object, 0..u64::MAX).await;
             let ended_before = self.copy_ups.ended();
             if self.edit_existing(extent, edit, at.clone()).await? {
                 return Ok(());
             }
-            if let Some(turn) = self.copy_ups.begin(extent.object) {
+            if let Some(turn) = self.copy_ups.begin(extent.object, self.gaps.all()) {
                 break (turn, ended_before);
             }
         };
@@ -188,7 +190,7 @@ impl<I: ObjectIo> Inner<I> {
         let flags = if payload.is_empty() { OpFlags::FULL_TRY } else { OpFlags::default() };
         let name = data_object(&self.object_prefix, object);
         if self.has_gaps() {
-            self.gaps.change(object, u64::MAX);
+            self.gaps.change(object, self.gaps.all());
         }
         match self.data.operate_at(&name, at, ops, payload, flags).await {
             Ok(_) => Ok(true),

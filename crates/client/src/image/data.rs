@@ -113,15 +113,14 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Makes sure that the parent is up to date, after an object was not found. The owner of the lock may have
     /// flattened or shrunk the image, and then removed the object. Readers get no notification, and writers can miss it.
-    async fn check_parent(&self) -> Result<(), ImageError> {
-        if self.snap.is_some() || self.lock.is_held() {
-            return Ok(());
-        }
-        // Boxed, so that the future of each read stays small.
-        match Box::pin(self.refresh()).await {
-            // A reader has a better error for an image that was removed.
-            Err(error) => Box::pin(self.verify()).await.and(Err(error)),
-            Ok(()) => Ok(()),
+    async fn check_parent(&self, object: u64, version: Option<u64>) -> Result<(), ImageError> {
+        if self.verifies() {
+            self.verify_object(object, version).await
+        } else if self.snap.is_some() || self.lock.is_held() {
+            Ok(())
+        } else {
+            // Boxed, so that the future of each read stays small.
+            Box::pin(self.refresh()).await
         }
     }
 
@@ -150,33 +149,31 @@ impl<I: ObjectIo> Inner<I> {
     async fn read_extent_once(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
         let Extent { object, offset, len, .. } = extent;
         let (mut is_in_parent, mut asks_for_gaps) = (self.is_absent(object), false);
-        if self.has_gaps() && !is_in_parent {
-            let touched = self.parts().touching(offset..offset + len);
-            let gaps = self.certain_gaps(object).map(|gaps| gaps.mask & touched);
-            is_in_parent = gaps == Some(touched);
-            asks_for_gaps = gaps.map_or_else(|| self.parent_of(object).is_some(), |gaps| gaps != 0);
+        if self.has_gaps() && !is_in_parent && self.parent_of(object).is_some() {
+            let gaps = self.certain_gaps(object);
+            is_in_parent = gaps.is_some_and(|gaps| !(self.gaps.all() - gaps).touches(extent.bytes()));
+            asks_for_gaps = gaps.is_none_or(|gaps| gaps.touches(extent.bytes()));
         }
         let own = if is_in_parent {
-            self.verify_object(object, None).await.map(|()| None)?
+            None
         } else if asks_for_gaps {
             // Boxed, so that the future of each read stays small.
             Box::pin(self.read_around_gaps(extent)).await?
         } else {
-            match self
-                .read_object(&data_object(&self.object_prefix, object), OpKind::Read { offset, len })
-                .await
-            {
+            let name = data_object(&self.object_prefix, object);
+            match self.read_object(&name, OpKind::Read { offset, len }).await {
                 Err(error) if error.is_gap() => Box::pin(self.read_around_gaps(extent)).await?,
-                read => {
-                    let read = read?;
-                    self.verify_object(object, read.as_ref().map(|answer| answer.user_version)).await?;
-                    read.map(|answer| self.pieces_of(extent, &answer)).transpose()?
+                Err(error) => return Err(error),
+                Ok(Some(answer)) => {
+                    self.verify_object(object, Some(answer.user_version)).await?;
+                    Some(self.pieces_of(extent, &answer)?)
                 }
+                Ok(None) => None,
             }
         };
         match own {
             Some(pieces) => Ok(pieces),
-            None => self.read_parent(extent).await,
+            None => self.read_parent(extent, None).await,
         }
     }
 
@@ -193,18 +190,18 @@ impl<I: ObjectIo> Inner<I> {
         Ok(data.chain((said < extent.len).then(|| Piece::Zero(extent.len - said))).collect())
     }
 
-    /// What an extent shows where its object has nothing.
-    pub async fn read_parent(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
-        let (mut pieces, mut got) = (Vec::new(), 0);
-        if let Some((parent, covered)) = self.parent_of(extent.object)
-            && extent.offset < covered
-        {
-            got = extent.len.min(covered - extent.offset);
-            let start = extent.object * self.layout.object_len() + extent.offset;
-            let (read, checked) = join(parent.read(start, got), self.check_parent()).await;
-            pieces = checked.and(read)?;
-        }
-        pieces.extend((got < extent.len).then(|| Piece::Zero(extent.len - got)));
+    /// What an extent shows where its object has nothing. That was found in this `version`, or it does not exist.
+    pub async fn read_parent(&self, extent: Extent, version: Option<u64>) -> Result<Vec<Piece>, ImageError> {
+        let shown = self.parent_of(extent.object).filter(|(_, covered)| extent.offset < *covered);
+        let Some((parent, covered)) = shown else {
+            self.verify_object(extent.object, version).await?;
+            return Ok(vec![Piece::Zero(extent.len)]);
+        };
+        let len = extent.len.min(covered - extent.offset);
+        let read = parent.read(extent.object * self.layout.object_len() + extent.offset, len);
+        let (read, checked) = join(read, self.check_parent(extent.object, version)).await;
+        let mut pieces = checked.and(read)?;
+        pieces.extend((len < extent.len).then(|| Piece::Zero(extent.len - len)));
         Ok(pieces)
     }
 
@@ -282,7 +279,8 @@ impl<I: ObjectIo> Inner<I> {
     async fn edit(&self, extent: Extent, edit: Edit, at: At) -> Result<(), ImageError> {
         if let Some((parent, covered)) = self.parent_of(extent.object) {
             let edited = if self.has_gaps() {
-                self.edit_around_gaps(extent, &edit, at.clone()).await
+                // Boxed, so that the future of each write stays small.
+                Box::pin(self.edit_around_gaps(extent, &edit, at.clone())).await
             } else {
                 self.edit_clone(extent, &edit, at.clone(), &parent, covered).await
             };
@@ -299,9 +297,6 @@ impl<I: ObjectIo> Inner<I> {
             Edit::Discard if extent.len == self.layout.object_len() => (OpKind::Delete, Payload::none()),
             _ => self.operation(extent, &edit),
         };
-        if self.has_gaps() {
-            self.gaps.change(extent.object, self.parts().touching(extent.offset..extent.offset + extent.len));
-        }
         match self.change(extent.object, at.clone(), vec![op.into()], (data, flags)).await {
             // A gap where the parent has no data outlasts a flatten.
             Err(error) if error.is_gap() => Box::pin(self.edit_around_gaps(extent, &edit, at)).await,

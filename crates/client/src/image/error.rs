@@ -61,6 +61,10 @@ pub enum ImageError {
     SnapNotOlder { image: String, from: String, at: String },
     #[error("the snapshot of image '{image}' was removed while it was read")]
     SnapRemoved { image: String },
+    #[error(
+        "image '{image}' gets snapshots or rollbacks faster than they are completed; pause these, and retry"
+    )]
+    KeepsChanging { image: String },
     #[error("image '{image}' already has a snapshot '{snap}'")]
     SnapExists { image: String, snap: String },
     #[error(

@@ -465,7 +465,7 @@ impl<I: ObjectIo> Image<I> {
                 marks: Marks::default(),
                 snapshot_map: OnceLock::new(),
                 copy_ups: copy_up::CopyUps::default(),
-                gaps: gaps::KnownGaps::default(),
+                gaps: gaps::KnownGaps::new(order),
                 filling: tokio::sync::Mutex::default(),
                 flattened: AtomicU64::new(0),
                 alone: tokio::sync::Mutex::new(()),

@@ -51,6 +51,8 @@ impl Generation {
 pub struct Verified {
     generation: Option<Generation>,
     rbd_rollback: Option<RbdRollback>,
+    /// The header's entry about the parent, as it was before the parent was last brought up to date.
+    parent: Mutex<Option<Bytes>>,
     /// Set if the reader must also fail after a write.
     expected: OnceLock<Arc<Versions>>,
     /// Number of checks that were requested.
@@ -145,6 +147,11 @@ impl<I: ObjectIo> Inner<I> {
         self.verified.get()?.expected.get()
     }
 
+    /// Whether this is a reader that checks what it has read. The check also brings its parent up to date.
+    pub fn verifies(&self) -> bool {
+        self.verified.get().is_some()
+    }
+
     /// As [`Inner::verify`], for one object in the version that was read; `None` if it does not exist.
     pub async fn verify_object(&self, object: u64, version: Option<u64>) -> Result<(), ImageError> {
         let Some(verified) = self.verified.get() else { return Ok(()) };
@@ -172,16 +179,40 @@ impl<I: ObjectIo> Inner<I> {
         self.usable()
     }
 
+    /// Returns how the content was replaced. If it was not, this brings the parent up to date.
     async fn change_since(&self, opened: &Verified) -> Result<Option<ImageError>, ImageError> {
+        let found = self.checked_entries().await?;
+        let change = self.change_in(&found, opened).await?;
+        let parent = found.into_iter().find(|(key, _)| key == "parent").map(|(_, value)| value);
+        if change.is_some() || *opened.parent.lock() == parent {
+            return Ok(change);
+        }
+        if let Err(error) = self.refresh().await {
+            // An image that was removed meanwhile has a better error.
+            return self.change_in(&self.checked_entries().await?, opened).await?.ok_or(error).map(Some);
+        }
+        *opened.parent.lock() = parent;
+        Ok(None)
+    }
+
+    /// The entries of the header that a check looks at.
+    async fn checked_entries(&self) -> Result<Vec<(Bytes, Bytes)>, ImageError> {
         let keys: Vec<Bytes> = match self.snap {
             Some(snap) => vec![snapshot_key(snap).into()],
-            None => [GENERATION, ROLLBACK, SHARED, "size"].map(Bytes::from).to_vec(),
+            None => [GENERATION, ROLLBACK, SHARED, "size", "parent"].map(Bytes::from).to_vec(),
         };
         let get = OpKind::OmapGetValsByKeys { keys: keys.into() };
-        let found = match run(&self.io, &self.header, vec![get.into()]).await {
-            Err(error) if error.is_not_found() => Vec::new(),
-            answer => well_formed(entries(&answer?, 0), &self.name, "header", &self.header)?.to_vec(),
-        };
+        match run(&self.io, &self.header, vec![get.into()]).await {
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            answer => Ok(well_formed(entries(&answer?, 0), &self.name, "header", &self.header)?.to_vec()),
+        }
+    }
+
+    async fn change_in(
+        &self,
+        found: &[(Bytes, Bytes)],
+        opened: &Verified,
+    ) -> Result<Option<ImageError>, ImageError> {
         let image = self.full_name();
         if self.snap.is_some() {
             return Ok(found.is_empty().then_some(ImageError::SnapRemoved { image }));

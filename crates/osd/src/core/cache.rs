@@ -4,7 +4,7 @@
 use crate::object::ObjectState;
 use crate::sorted_map::SortedMap;
 use cairn_pg::ObjectKey;
-use cairn_types::{ObjectId, PgId};
+use cairn_types::{ObjectId, PgId, SnapId};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 struct Entry {
     object: ObjectKey,
     state: ObjectState,
+    /// The oldest snapshot for which the store has found this version; [`SnapId::HEAD`] if none.
+    found_for: SnapId,
     /// Position in the order of eviction.
     stamp: u64,
     /// Whether it was used since it got that position.
@@ -34,10 +36,27 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The key and the state of an object, if that is cached. It is a head then. This does not count as a use.
+    /// The key and the state of an object's head, if that is cached. This does not count as a use.
     pub fn peek(&self, pgid: PgId, object: &ObjectId) -> Option<(&ObjectKey, &ObjectState)> {
-        let entry =
-            self.pgs.get(&pgid)?.get(&object.hash)?.iter().find(|entry| entry.object.is_of(object))?;
+        let is_head = |entry: &&Entry| entry.object.snap == SnapId::HEAD && entry.object.has_name_of(object);
+        let entry = self.pgs.get(&pgid)?.get(&object.hash)?.iter().find(is_head)?;
+        Some((&entry.object, &entry.state))
+    }
+
+    /// The key and the state of the version that a read of a snapshot, or of the head, has to use.
+    #[inline]
+    pub fn version(
+        &mut self,
+        pgid: PgId,
+        head: &ObjectKey,
+        snap: SnapId,
+    ) -> Option<(&ObjectKey, &ObjectState)> {
+        let is_meant = |entry: &&mut Entry| {
+            (entry.found_for..=entry.object.snap).contains(&snap)
+                && (entry.object == *head || entry.object.has_name_of(head))
+        };
+        let entry = self.pgs.get_mut(&pgid)?.get_mut(&head.hash)?.iter_mut().find(is_meant)?;
+        entry.is_used = true;
         Some((&entry.object, &entry.state))
     }
 
@@ -53,24 +72,31 @@ impl Cache {
         Some(&mut entry.state)
     }
 
-    pub fn put(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState) {
+    /// Caches a state that was read for a snapshot or for the head, or that a change leaves in the head. That change may
+    /// have made a clone for the snapshots that the head has served.
+    pub fn put(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState, found_for: SnapId) {
         self.bytes += state.memory_bytes();
         let same_hash = self.pgs.get_or_insert_with(pgid, Entries::new).entry(object.hash).or_default();
         if let Some(entry) = same_hash.iter_mut().find(|entry| entry.object == *object) {
             // Its execution has just looked it up.
             self.bytes -= entry.state.memory_bytes();
-            entry.state = state;
+            (entry.state, entry.found_for) = (state, found_for);
             return;
         }
         self.bytes += ENTRY_BYTES;
         self.next_stamp += 1;
         let stamp = self.next_stamp;
-        same_hash.push(Entry { object: object.clone(), state, stamp, is_used: false });
+        same_hash.push(Entry { object: object.clone(), state, found_for, stamp, is_used: false });
         self.by_use.insert(stamp, (pgid, object.clone()));
     }
 
     pub fn remove(&mut self, pgid: PgId, object: &ObjectKey) {
         self.take(pgid, object);
+        if object.snap != SnapId::HEAD {
+            // Recovery may bring a clone between the others.
+            let others = self.pgs.get_mut(&pgid).and_then(|group| group.get_mut(&object.hash));
+            others.into_iter().flatten().for_each(|entry| entry.found_for = SnapId::HEAD);
+        }
     }
 
     fn take(&mut self, pgid: PgId, object: &ObjectKey) -> Option<Entry> {
@@ -106,7 +132,7 @@ impl Cache {
             if let Some(entry) =
                 self.take(pgid, &object).filter(|entry| entry.is_used && chances.next().is_some())
             {
-                self.put(pgid, &object, entry.state);
+                self.put(pgid, &object, entry.state, entry.found_for);
             }
         }
     }
@@ -115,7 +141,7 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_types::{ObjectId, PoolId, SnapId};
+    use cairn_types::PoolId;
 
     fn key(name: &str) -> ObjectKey {
         let (namespace, key) = (String::new(), String::new());
@@ -130,11 +156,31 @@ mod tests {
     }
 
     #[test]
+    fn a_version_serves_the_snapshots_from_the_one_that_it_was_found_for() {
+        let (pg, head) = (PgId { pool: PoolId(1), seed: 0 }, key("a"));
+        let clone = |snap| crate::core::execute::version(&head, SnapId(snap));
+        let mut cache = Cache::default();
+        let found = |cache: &mut Cache| {
+            [2, 3, 5, 6, 7, 9].map(|snap| cache.version(pg, &head, SnapId(snap)).map(|(key, _)| key.snap))
+        };
+        cache.put(pg, &key("b"), ObjectState::absent(), SnapId(1));
+        cache.put(pg, &clone(5), ObjectState::absent(), SnapId(3));
+        assert!(cache.peek(pg, &clone(5)).is_none() && cache.version(pg, &head, SnapId::HEAD).is_none());
+        cache.put(pg, &head, ObjectState::absent(), SnapId(7));
+        let (five, newest) = (Some(SnapId(5)), Some(SnapId::HEAD));
+        assert_eq!(found(&mut cache), [None, five, five, None, newest, newest]);
+        cache.put(pg, &head, ObjectState::absent(), SnapId::HEAD);
+        assert_eq!(found(&mut cache), [None, five, five, None, None, None]);
+        cache.remove(pg, &clone(4));
+        assert_eq!(found(&mut cache), [None; 6]);
+    }
+
+    #[test]
     fn the_least_recently_used_goes_unless_it_must_stay() {
         let pg = PgId { pool: PoolId(1), seed: 0 };
         let mut cache = Cache::default();
         for name in ["a", "b", "c"] {
-            cache.put(pg, &key(name), ObjectState::absent());
+            cache.put(pg, &key(name), ObjectState::absent(), SnapId::HEAD);
         }
         let one = ENTRY_BYTES + ObjectState::absent().memory_bytes();
         assert!(cache.get(pg, &key("b")).is_some());

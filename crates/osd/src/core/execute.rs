@@ -32,8 +32,8 @@ const LISTED_MAX: u32 = OMAP_ENTRIES_MAX;
 /// objects keeps those that were `missing` when it was asked.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// The data of a fast-path read, from an object with this size and these versions.
-    FastRead { op: OpId, offset: u64, len: u64, size: u64, version: Version, user_version: u64 },
+    /// The data of a fast-path read, from the clone or head `at`, which has this size and these versions.
+    FastRead { op: OpId, offset: u64, len: u64, at: SnapId, size: u64, version: Version, user_version: u64 },
     /// Data that an execution needs. `missing` has the first missing version at or after each snapshot whose version
     /// is looked for.
     Reads { op: OpId, needed: SmallVec<ReadNeeded, 2>, missing: Vec<(SnapId, ObjectKey)> },
@@ -95,7 +95,7 @@ fn replacement(request: &OpRequest, view: &View, head: &ObjectKey) -> Option<Obj
 /// Clones that a fill changes or takes blocks from, as far as they are known.
 fn filled_clones(request: &OpRequest, view: &View, head: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
     let fill = fill_of(request);
-    let like = fill.filter(|fill| fill.shared != 0).and_then(|fill| view.version(fill.like));
+    let like = fill.as_ref().and_then(|fill| view.version(fill.like?));
     let versions = [fill.and(view.version_at()), like.map(|known| known.at)];
     versions.into_iter().flatten().filter(|at| *at != SnapId::HEAD).map(|at| version(head, at))
 }
@@ -135,13 +135,19 @@ impl Osd {
         let Some(op) = self.ops.get_mut(&id) else { return };
         op.reach = reach;
         let snap = op.request.object.snap;
+        // Only the store's answer shows whether a missing clone is the one for this snapshot.
+        let is_complete = || self.pgs.get(&op.pgid).is_some_and(|group| group.pg.missing().is_empty());
         self.coding.forget(id);
         *op.view = if op.conn.is_none() && snap != SnapId::HEAD {
             View::of_clone(snap)
+        } else if snap != SnapId::HEAD && !(op.kind == Kind::Read && is_complete()) {
+            View::of_snap(snap)
+        } else if let Some((key, state)) = self.cache.version(op.pgid, &op.object, snap) {
+            View::of_version(snap, key.snap, state.clone())
         } else if snap != SnapId::HEAD {
             View::of_snap(snap)
         } else {
-            self.cache.get(op.pgid, &op.object).map_or_else(View::new, |state| View::of(state.clone()))
+            View::new()
         };
         (op.answer, op.after) = (None, None);
         op.watch.clear();
@@ -248,7 +254,7 @@ impl Osd {
                 }
                 self.executed(id, outcome);
             }
-            Executed::Write { after, .. } if refuses_gaps && after.gaps.order != 0 => {
+            Executed::Write { after, .. } if refuses_gaps && after.gaps.is_some() => {
                 self.executed_without_change(id, ErrorCode::OPNOTSUPP, vec![no_output(ErrorCode::OPNOTSUPP)]);
             }
             Executed::Write { clone: Some(_), .. } if self.drop_removed_snaps(id) => self.step(id),
@@ -414,12 +420,12 @@ impl Osd {
 
     fn take_answer(&mut self, asked: Option<Asked>, answer: QueryAnswer) {
         match (asked, answer) {
-            (Some(Asked::FastRead { op: id, offset, len, size, version, user_version }), answer) => {
+            (Some(Asked::FastRead { op: id, offset, len, at, size, version, user_version }), answer) => {
                 if let Some(op) = self.ops.get_mut(&id) {
                     // A read looks at nothing else.
                     let mut state = ObjectState { exists: true, size, version, ..ObjectState::absent() };
                     state.info.user_version = user_version;
-                    *op.view = View::of(state);
+                    *op.view = View::of_version(op.request.object.snap, at, state);
                     self.read_results(id, &[ReadNeeded::Data { offset, len }], &[], answer);
                 }
             }
@@ -494,22 +500,35 @@ impl Osd {
         if let Some((_, lacking)) = lacking {
             return self.executed(id, Outcome::Lacks(lacking.clone()));
         }
-        let (pgid, object) = (op.pgid, op.object.clone());
-        let (is_of_head, is_alone) = (op.request.object.snap == SnapId::HEAD, op.reach.is_none());
-        if let Some(state) = op.view.state().filter(|_| !had_state && is_of_head).cloned()
-            && (is_alone || self.is_newest(pgid, &object, &state))
-        {
-            if self.leads(pgid) {
-                self.sync_watches(pgid, &object, &state);
-            }
-            self.remember(pgid, &object, state);
+        if !had_state {
+            self.remember_read(id);
         }
         self.step(id);
     }
 
-    /// Caches the state of an object.
-    fn remember(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState) {
-        self.cache.put(pgid, object, state);
+    /// Caches the state that an execution has read, unless a change may have passed it.
+    fn remember_read(&mut self, id: OpId) {
+        let Some((op, state)) = self.ops.get(&id).and_then(|op| Some((op, op.view.state()?.clone()))) else {
+            return;
+        };
+        let (pgid, snap, object) = (op.pgid, op.request.object.snap, op.view.version_read(&op.object));
+        let is_current = if snap == SnapId::HEAD {
+            op.reach.is_none() || self.is_newest(pgid, &object, &state)
+        } else {
+            let is_stable = self.pgs.get(&pgid).is_some_and(|group| !group.has_unstable_version(&op.object));
+            op.conn.is_some() && op.kind == Kind::Read && state.exists() && is_stable
+        };
+        if !is_current {
+            return;
+        }
+        if object.snap == SnapId::HEAD && self.leads(pgid) {
+            self.sync_watches(pgid, &object, &state);
+        }
+        self.remember(pgid, &object, state, snap);
+    }
+
+    fn remember(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState, found_for: SnapId) {
+        self.cache.put(pgid, object, state, found_for);
         let groups = &self.pgs;
         let must_stay =
             |pgid: PgId, object: &ObjectKey| groups.get(&pgid).is_some_and(|group| group.is_unstable(object));
@@ -528,7 +547,7 @@ impl Osd {
                 && let Some(mut state) = op.after.take()
             {
                 state.version = version.unwrap_or(Version::ZERO);
-                self.remember(pgid, object, state);
+                self.remember(pgid, object, state, SnapId::HEAD);
                 continue;
             }
             for object in change.changed() {

@@ -122,6 +122,9 @@ impl HostedPg {
 
     /// Returns whether any version of an object is unstable.
     pub fn has_unstable_version(&self, head: &ObjectKey) -> bool {
+        if self.newest.is_empty() {
+            return false;
+        }
         let first = ObjectKey::new(ObjectId { snap: SnapId(0), ..ObjectId::clone(head) });
         self.unstable.range(&first..=head).next().is_some()
             || self.newest.iter().any(|(_, changed)| (&first..=head).contains(&changed))

@@ -35,7 +35,8 @@ pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
         let (reads_too, writes_too) = needs(&op.kind)?;
         // Clones guard each write so. A guard needs only the object's state, and its answer is logged behind the
         // changes that it has seen.
-        let is_guard = at == 0 && (op.kind == OpKind::Stat || fill.is_some_and(|fill| fill.shared == 0));
+        let is_guard =
+            at == 0 && (op.kind == OpKind::Stat || fill.as_ref().is_some_and(|fill| fill.like.is_none()));
         reads |= reads_too && !is_guard;
         writes |= writes_too;
     }

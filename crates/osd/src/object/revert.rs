@@ -12,6 +12,7 @@ use cairn_pg::{Blob, DirtyRange, Origin, Reversion, Version};
 use cairn_types::{PgId, SnapId, SnapRanges, subtract, union};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::OBJECT_LEN_MAX;
+use cairn_wire::rbd::gaps::Parts;
 use cairn_wire::rbd::object_map::MAP_PREFIX;
 use std::sync::Arc;
 
@@ -51,8 +52,9 @@ pub(crate) fn revert(
     };
     let size = size.min(OBJECT_LEN_MAX);
     // A gap with a changed byte may have been filled.
-    let touched = |range: &DirtyRange| state.gaps.touching(range.begin.into()..range.end.into());
-    let filled = state.gaps.with(dirty.iter().map(touched).fold(0, |all, parts| all | parts));
+    let gaps = state.gaps();
+    let touched = |range: &DirtyRange| gaps.touching(range.begin.into()..range.end.into());
+    let filled = dirty.iter().map(touched).fold(Parts::default(), |all, parts| all | parts);
     let changed = union(&sectors(dirty), &filled.ranges());
     let mut lost = subtract(&union(state.lost(), &changed), &[(size, u64::MAX - size)]);
     // Clients do without a map, but would trust an outdated one. The directory has the ids too.
@@ -96,8 +98,8 @@ pub(crate) fn revert(
         change.set_xattr("", LOST_XATTR, &encode_lost(&lost));
     }
     // Joined ranges may cover further gaps, which still show the right data.
-    if filled.mask != 0 {
-        change.set_xattr("", GAPS_XATTR, &encode_gaps(filled.with(state.gaps.mask & !filled.mask)));
+    if !filled.is_empty() {
+        change.set_xattr("", GAPS_XATTR, &encode_gaps(gaps - filled));
     }
     if let Some(coded) = state.coded.as_mut().map(Arc::make_mut) {
         lost.iter().for_each(|(offset, len)| coded.clear(*offset..offset + len));

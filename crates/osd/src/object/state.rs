@@ -10,6 +10,7 @@ use cairn_wire::op::Watcher;
 use cairn_wire::rbd::gaps::Parts;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Stored attribute: the version of the group's last change of the object.
@@ -199,7 +200,7 @@ pub(crate) fn decode_snaps(bytes: &[u8]) -> Result<Vec<SnapId>, Malformed> {
 }
 
 pub(crate) fn encode_gaps(gaps: Parts) -> Bytes {
-    let mut out = Writer::with_capacity(9);
+    let mut out = Writer::with_capacity(Parts::LEN_MAX);
     gaps.encode(&mut out);
     out.finish()
 }
@@ -309,8 +310,8 @@ pub struct ObjectState {
     pub(crate) lost: Option<Arc<Vec<(u64, u64)>>>,
     /// Sectors that are in shards. The replicas have zeros there.
     pub(crate) coded: Option<Arc<Coded>>,
-    /// Parts that have not been copied from the parent of a clone. They are holes.
-    pub(crate) gaps: Parts,
+    /// Parts that have not been copied from the parent of a clone. They are holes. `None` if there never were any.
+    pub(crate) gaps: Option<Arc<Parts>>,
 }
 
 impl ObjectState {
@@ -326,7 +327,7 @@ impl ObjectState {
             + 8 * count
             + 64 * self.watchers().len()
             + 16 * self.lost().len()
-            + if self.gaps.order == 0 { 0 } else { 24 }
+            + self.gaps.as_ref().map_or(0, |_| 16 + Parts::LEN_MAX)
             + self.coded().map_or(0, Coded::encoded_len)) as u64
     }
 
@@ -373,7 +374,7 @@ impl ObjectState {
                 }
                 GAPS_XATTR => {
                     let gaps = Parts::decode(&mut Reader::new(&value));
-                    state.gaps = gaps.map_err(|_| BadObject::Malformed { name: GAPS_XATTR })?;
+                    state.gaps = Some(gaps.map_err(|_| BadObject::Malformed { name: GAPS_XATTR })?.into());
                 }
                 _ => return Err(BadObject::Unknown { name }),
             }
@@ -423,6 +424,15 @@ impl ObjectState {
         self.lost.as_deref().map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn gaps(&self) -> Parts {
+        self.gaps.as_deref().copied().unwrap_or_default()
+    }
+
+    #[inline]
+    pub(crate) fn has_gap_in(&self, bytes: Range<u64>) -> bool {
+        self.gaps.as_ref().is_some_and(|gaps| gaps.touches(bytes))
+    }
+
     /// Sectors that are in shards.
     pub fn coded(&self) -> Option<&Coded> {
         self.coded.as_deref()
@@ -466,6 +476,7 @@ impl ObjectState {
         size_of::<ObjectState>()
             + self.xattrs_len
             + coded
+            + self.gaps.as_ref().map_or(0, |_| size_of::<Parts>())
             + self.omap_header.len()
             + 64 * self.watchers().len()
     }

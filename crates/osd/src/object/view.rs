@@ -210,6 +210,16 @@ impl View {
         View { snap: Some(snap), ..View::default() }
     }
 
+    /// View of a snapshot or of the head, whose version `at` is known.
+    pub fn of_version(snap: SnapId, at: SnapId, state: ObjectState) -> Self {
+        if snap == SnapId::HEAD {
+            return View::of(state);
+        }
+        let mut view = View::of_snap(snap);
+        view.supply(&ReadNeeded::Version { snap }, ReadResult::Version { at, state });
+        view
+    }
+
     /// View of a clone by itself.
     pub fn of_clone(snap: SnapId) -> Self {
         View { at: Some(snap), ..View::default() }

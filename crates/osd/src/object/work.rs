@@ -73,9 +73,9 @@ pub struct Work<'v> {
     pub info_changed: bool,
     pub effort: Effort,
     /// The fill with which the request begins, until it is carried out.
-    pub fill: Option<Fill>,
-    /// The parts that it has filled.
-    pub filled: Parts,
+    pub fill: Option<Box<Fill>>,
+    /// The ranges that it has filled.
+    pub filled: Vec<(u64, u64)>,
     /// Whether the request has asked for the gaps, and so may read and cut them.
     pub knows_gaps: bool,
     needed: SmallVec<ReadNeeded, 2>,
@@ -99,7 +99,7 @@ impl<'v> Work<'v> {
             info_changed: false,
             effort: Effort::new(),
             fill: None,
-            filled: Parts::default(),
+            filled: Vec::new(),
             knows_gaps: false,
             needed: SmallVec::new(),
             wanted: BTreeSet::new(),
@@ -199,28 +199,25 @@ impl<'v> Work<'v> {
         self.view.version_at()
     }
 
-    fn has_no_gap(&self, offset: u64, end: u64) -> Result<(), Stop> {
-        if self.state.gaps.touching(offset..end) == 0 { Ok(()) } else { fail(ErrorCode::REMOTE) }
-    }
-
     /// The attribute stays when the last gap goes, because a patch cannot remove one.
     pub fn set_gaps(&mut self, gaps: Parts) {
-        if gaps.mask != self.state.gaps.mask {
+        let before = self.state.gaps();
+        if gaps != before && !(gaps.is_empty() && before.is_empty()) {
             self.change.set_xattr("", GAPS_XATTR, &encode_gaps(gaps));
-            self.state.gaps = gaps;
+            self.state.gaps = Some(gaps.into());
         }
     }
 
     /// Whether the request has filled all of a range.
     pub fn has_filled(&self, offset: u64, len: u64) -> bool {
-        subtract(&[(offset, len.min(u64::MAX - offset))], &self.filled.ranges()).is_empty()
+        subtract(&[(offset, len.min(u64::MAX - offset))], &self.filled).is_empty()
     }
 
     /// Fails if a part of a range is lost, or a gap.
     fn readable(&self, offset: u64, len: u64) -> Result<(), Stop> {
         let end = offset.saturating_add(len);
-        if !self.knows_gaps {
-            self.has_no_gap(offset, end)?;
+        if !self.knows_gaps && self.state.has_gap_in(offset..end) {
+            return fail(ErrorCode::REMOTE);
         }
         let is_lost = self.state.lost().iter().any(|(at, len)| *at < end && offset < at + len);
         if is_lost { fail(ErrorCode::IO) } else { Ok(()) }
@@ -255,9 +252,19 @@ impl<'v> Work<'v> {
         Ok(())
     }
 
-    /// Fails if a change touches a gap, or would split a lost range and the store could not record one more.
+    /// Ends the gaps in a range that has new content.
+    fn cover_gaps(&mut self, offset: u64, end: u64) {
+        if self.state.has_gap_in(offset..end) {
+            let gaps = self.state.gaps();
+            self.set_gaps(gaps - gaps.within(offset..end));
+        }
+    }
+
+    /// Fails if a change would split a gap, or split a lost range when the store could not record one more.
     fn may_replace(&self, offset: u64, end: u64) -> Result<(), Stop> {
-        self.has_no_gap(offset, end)?;
+        if self.state.gaps.as_ref().is_some_and(|gaps| !gaps.split_by(offset..end).is_empty()) {
+            return fail(ErrorCode::REMOTE);
+        }
         let splits = self.lost().iter().any(|(at, len)| *at < offset && end < at + len);
         if splits && !self.state.has_room_for_lost(self.lost().len() + 1) {
             fail(ErrorCode::IO)
@@ -405,6 +412,7 @@ impl<'v> Work<'v> {
         self.is_user_change = true;
         self.change.write(offset, segment);
         self.replaced(offset, len);
+        self.cover_gaps(offset, end);
         Ok(())
     }
 
@@ -433,13 +441,15 @@ impl<'v> Work<'v> {
         if len == 0 || offset >= self.state.size {
             return Ok(());
         }
-        let len = len.min(self.state.size - offset);
-        self.may_replace(offset, offset + len)?;
+        // The last gap may reach beyond the object's end.
+        let (end, len) = (offset.saturating_add(len), len.min(self.state.size - offset));
+        self.may_replace(offset, end)?;
         self.unfold_edges([offset, offset + len])?;
         self.layers.push(Layer::Zeros { offset, len });
         self.is_user_change = true;
         self.change.zero(offset, len);
         self.replaced(offset, len);
+        self.cover_gaps(offset, end);
         Ok(())
     }
 
@@ -447,11 +457,10 @@ impl<'v> Work<'v> {
         if size > OBJECT_LEN_MAX {
             return fail(FBIG);
         }
-        let gaps = self.state.gaps;
-        if gaps.mask != 0 && size <= self.state.size {
-            let left = gaps.with(gaps.touching(0..size));
+        if self.state.gaps.is_some() && size <= self.state.size {
+            let left = self.state.gaps().touching(0..size);
             // An image that shrinks has reduced its overlap, so such a gap shows nothing behind the new end.
-            if !self.knows_gaps && left.touching(size..u64::MAX) != 0 {
+            if !self.knows_gaps && left.touches(size..u64::MAX) {
                 return fail(ErrorCode::REMOTE);
             }
             self.set_gaps(left);

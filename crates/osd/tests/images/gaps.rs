@@ -6,7 +6,6 @@ use crate::images::pool::{MemPool, Pools};
 use cairn_client::image::*;
 use cairn_client::{At, Canary, ObjectIo};
 use cairn_core::kit::{Rng, seeds};
-use cairn_types::SnapId;
 use cairn_wire::ceph::Writer;
 use cairn_wire::op::{Op, OpFlags, OpKind};
 use cairn_wire::rbd::gaps::{FILL, Fill, Parts};
@@ -67,16 +66,20 @@ async fn as_librbd_reads(
 }
 
 #[test]
-fn a_first_write_copies_64_kib_and_a_large_one_nothing() {
+fn a_first_write_copies_only_the_rest_of_its_blocks() {
     run(async {
         let pools = Pools::new(1);
         let io = pools.client();
         let mut data = cloned(&io, 8 << 20, 22).await;
         let image = Image::open(&io, "clone", ALONE).await.unwrap();
         image.acquire_lock().await.unwrap();
-        for (at, len, sent, reads) in
-            [(1 << 20, 4096, 65_536, 1), ((1 << 20) + 8192, 4096, 4096, 0), (5 << 20, 65_536, 65_536, 0)]
-        {
+        for (at, len, sent, reads) in [
+            (1 << 20, 4096, 4096, 0),
+            ((1 << 20) + 8192, 4096, 4096, 0),
+            ((1 << 20) + 512, 512, 512, 0),
+            ((1 << 20) + 4608, 512, 4096, 1),
+            ((5 << 20) + 512, 65_536, 69_632, 1),
+        ] {
             let before = (pools.written(), pools.reads());
             image.write(at as u64, vec![0xfe; len].into()).await.unwrap();
             data[at..at + len].fill(0xfe);
@@ -85,6 +88,73 @@ fn a_first_write_copies_64_kib_and_a_large_one_nothing() {
         assert!(content(&image).await == data);
         let other = Image::open(&pools.client(), "clone", OpenMode::ReadOnly).await.unwrap();
         assert!(content(&other).await == data);
+    });
+}
+
+#[test]
+fn a_write_of_whole_blocks_takes_one_request_whatever_its_client_knows() {
+    run(async {
+        let pools = Pools::new(5);
+        let mut data = cloned(&pools.client(), 64 * BLOCK, 18).await;
+        for n in 0..3 {
+            let image = Image::open(&pools.client(), "clone", ALONE).await.unwrap();
+            image.write(n * BLOCK, block(9)).await.unwrap();
+            pools.settle().await;
+            let before = pools.requests();
+            image.write((10 + n) * BLOCK, block(9)).await.unwrap();
+            image.discard((20 + n) * BLOCK, BLOCK).await.unwrap();
+            assert_eq!(pools.requests() - before, 2);
+            for (number, byte) in [(n, 9), (10 + n, 9), (20 + n, 0)] {
+                data[(number * BLOCK) as usize..][..BLOCK as usize].fill(byte);
+            }
+            assert!(content(&image).await == data);
+            image.close().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn an_object_with_512_gaps_is_flattened_and_completed() {
+    for flattens in [true, false] {
+        run(async {
+            let pools = Pools::new(6);
+            let io = pools.client();
+            let parent = cloned(&io, 4 << 20, 22).await;
+            let (image, mut data) = (Image::open(&io, "clone", SHARED).await.unwrap(), parent.clone());
+            for at in (0..4 << 20).step_by(2 * BLOCK as usize) {
+                image.write(at as u64, block(0xfe)).await.unwrap();
+                data[at..at + BLOCK as usize].fill(0xfe);
+            }
+            assert!(content(&image).await == data);
+            if flattens {
+                image.flatten(|_, _| {}).await.unwrap();
+            } else {
+                image.create_snapshot("kept").await.unwrap();
+                image.write(0, block(0xfe)).await.unwrap();
+                pools.admit_rbd_clients();
+                assert!(complete_clones(&io, |_| {}).await.unwrap().is_empty());
+            }
+            assert!(as_librbd_reads(&io, &image, At::Head, &parent).await == Ok(data));
+        });
+    }
+}
+
+#[test]
+fn a_reader_of_a_clone_checks_its_header_once_for_each_read_of_the_parent() {
+    run(async {
+        let pools = Pools::new(7);
+        let data = cloned(&pools.client(), 64 * BLOCK, 17).await;
+        let reader = Image::open(&pools.client(), "clone", OpenMode::ReadOnly).await.unwrap();
+        reader.read(0, BLOCK).await.unwrap();
+        let before = pools.requests();
+        assert!(Piece::concat(reader.read(0, BLOCK).await.unwrap()) == data[..BLOCK as usize]);
+        // The clone's object, its header and the parent's object.
+        assert_eq!(pools.requests() - before, 3);
+
+        let owner = Image::open(&pools.client(), "clone", ALONE).await.unwrap();
+        owner.flatten(|_, _| {}).await.unwrap();
+        owner.discard(0, 32 * BLOCK).await.unwrap();
+        assert!(Piece::concat(reader.read(0, BLOCK).await.unwrap()) == [0; BLOCK as usize]);
     });
 }
 
@@ -156,6 +226,31 @@ fn completion_gives_rbd_clients_each_version_whole_beside_a_writer_and_after_kil
 }
 
 #[test]
+fn a_clone_that_is_made_while_the_ceph_protocol_is_enabled_opens_for_its_clients() {
+    for requests in 0..30 {
+        run(async {
+            let pools = Pools::new(requests);
+            let io = pools.client();
+            cloned(&io, BLOCK, 12).await;
+            let (before, is_cloned) = (pools.requests(), std::cell::Cell::new(false));
+            let cloning = async {
+                clone(&io, "parent", "base", &io, "late").await.unwrap();
+                is_cloned.set(true);
+            };
+            let enabling = async {
+                while pools.requests() < before + requests && !is_cloned.get() {
+                    tokio::task::yield_now().await;
+                }
+                pools.admit_rbd_clients();
+                complete_clones(&pools.client(), |_| {}).await.unwrap();
+            };
+            futures_util::future::join(cloning, enabling).await;
+            assert_eq!(info(&io, "late").await.unwrap().features & FEATURE_PARTIAL_COPY_UP, 0, "{requests}");
+        });
+    }
+}
+
+#[test]
 fn fifty_snapshots_share_the_blocks_that_completion_copies() {
     run(async {
         let (pools, mut rng) = (Pools::new(3), Rng::new(3));
@@ -185,17 +280,18 @@ fn a_snapshot_allows_no_change_but_that_of_its_gaps() {
         image.write(0, block(2)).await.unwrap();
         let name = format!("rbd_data.{}.{:016x}", image.info().id, 0);
         let at = At::Snap(snapshots(&io, "clone").await.unwrap()[0].id);
-        let fill = |mask| {
+        let fill = |part: u64| {
             let mut input = Writer::default();
-            Fill { parts: Parts::all(13).with(mask), shared: 0, like: SnapId(0) }.encode(&mut input);
+            Fill { parts: Parts::all(13).within(part * BLOCK..(part + 1) * BLOCK), like: None }
+                .encode(&mut input);
             OpKind::Call { class: "cairn".into(), method: FILL.into(), input: input.finish() }
         };
         let write = |offset| OpKind::Write { offset, len: BLOCK };
         for (ops, offset, code) in [
             (vec![write(BLOCK)], BLOCK, ErrorCode::ROFS),
-            (vec![fill(1), write(0)], 0, ErrorCode::EXIST),
-            (vec![fill(2), write(0)], 0, ErrorCode::ROFS),
-            (vec![fill(2), write(BLOCK), OpKind::Truncate { size: 0 }], BLOCK, ErrorCode::ROFS),
+            (vec![fill(0), write(0)], 0, ErrorCode::EXIST),
+            (vec![fill(1), write(0)], 0, ErrorCode::ROFS),
+            (vec![fill(1), write(BLOCK), OpKind::Truncate { size: 0 }], BLOCK, ErrorCode::ROFS),
         ] {
             let mut data = Payload::none();
             Segment::new(offset, block(3)).into_iter().for_each(|segment| data.push(segment));

@@ -3,26 +3,32 @@
 //! This changes no content, so it needs no lock. It comes to an end because OSDs create no gaps while the cluster speaks
 //! the Ceph protocol.
 
-use crate::image::call::{call, run_even_full};
+use super::FILL_RANGES_MAX;
+use crate::image::call::{call, run, run_even_full};
 use crate::image::catalog::directory;
+use crate::image::names::DIRECTORY;
 use crate::image::trash::trash;
 use crate::image::{
     Image, ImageError, Inner, LockPolicy, OBJECTS_AT_A_TIME, OpenMode, Purpose, header_of, shape_of,
     snapshots,
 };
 use crate::io::ObjectIo;
-use cairn_types::SnapId;
+use cairn_types::{Epoch, SnapId};
 use cairn_wire::ErrorCode;
-use cairn_wire::rbd::gaps::{FEATURE_PARTIAL_COPY_UP, Fill};
+use cairn_wire::op::OpKind;
+use cairn_wire::rbd::gaps::{FEATURE_PARTIAL_COPY_UP, Fill, Parts};
 use cairn_wire::rbd::object_map::NONE;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
+
+/// Passes over an image after which its snapshots or rollbacks are taken to outrun the completion.
+const PASSES_MAX: usize = 16;
 
 /// Gaps of an object that were filled for a snapshot. Newer versions share these blocks.
 #[derive(Clone, Copy)]
 struct Filled {
     snap: SnapId,
-    parts: u64,
+    parts: Parts,
     /// Bytes of the object that showed the parent.
     covered: u64,
 }
@@ -56,12 +62,28 @@ pub async fn complete_clones<I: ObjectIo>(
     Ok(failed)
 }
 
+/// Completes a new clone if the Ceph protocol was enabled while it was made. [`complete_clones`] can only have missed it
+/// if the OSD of the directory knows that by now, or that of its header did in `epoch`.
+pub async fn complete_if_missed<I: ObjectIo>(
+    io: &I,
+    name: &str,
+    id: &str,
+    epoch: Epoch,
+) -> Result<(), ImageError> {
+    let listed = run(io, DIRECTORY, vec![OpKind::Stat.into()]).await?;
+    io.catch_up(epoch.max(listed.epoch)).await?;
+    if io.has_rbd_clients() { Box::pin(complete(io, name, id)).await } else { Ok(()) }
+}
+
 async fn complete<I: ObjectIo>(io: &I, name: &str, id: &str) -> Result<(), ImageError> {
     let mode = OpenMode::ReadWrite(LockPolicy::HandOver);
     let image = Image::open_id(io, name, id.to_owned(), mode, Purpose::Use).await?;
     let completed = async {
         // Meanwhile a snapshot or a rollback may keep gaps that a pass has filled elsewhere.
-        while !image.inner.fill_all_versions().await? {}
+        let mut passes = 1..PASSES_MAX;
+        while !image.inner.fill_all_versions().await? {
+            passes.next().ok_or_else(|| ImageError::KeepsChanging { image: image.inner.full_name() })?;
+        }
         let remove = call("rbd", "set_features", |out| _ = out.u64(0).u64(FEATURE_PARTIAL_COPY_UP));
         run_even_full(io, &image.inner.header, vec![remove]).await?;
         image.inner.tell_of_change().await;
@@ -109,23 +131,22 @@ impl<I: ObjectIo> Inner<I> {
     async fn fill_object(&self, object: u64, older: Option<Filled>) -> Result<Option<Filled>, ImageError> {
         let covered = self.parent_of(object).map_or(0, |(_, covered)| covered);
         let mut older = older.filter(|older| older.covered == covered);
+        let mut filled = Parts::default();
         loop {
-            let Some(parts) = self.gaps_of(object).await?.filter(|gaps| gaps.mask != 0) else {
-                return Ok(None);
-            };
-            let (shared, like) = older.map_or((0, SnapId(0)), |older| (parts.mask & older.parts, older.snap));
-            match self.fill_as(object, Fill { parts, shared, like }, None, self.version()).await {
-                Ok(()) => {
-                    return Ok(Some(Filled {
-                        snap: self.snap.unwrap_or(SnapId::HEAD),
-                        parts: parts.mask,
-                        covered,
-                    }));
-                }
+            let gaps = self.gaps_of(object).await?.unwrap_or_default();
+            if gaps.is_empty() {
+                let snap = self.snap.unwrap_or(SnapId::HEAD);
+                return Ok((!filled.is_empty()).then_some(Filled { snap, parts: filled, covered }));
+            }
+            let like = older.filter(|older| !(gaps & older.parts).is_empty());
+            let parts = like.map_or(gaps, |older| gaps & older.parts).first_ranges(FILL_RANGES_MAX);
+            let fill = Fill { parts, like: like.map(|older| older.snap) };
+            match self.fill_as(object, fill, None, self.version()).await {
+                Ok(()) => filled = filled | parts,
                 Err(ImageError::Op(error)) => match error.code() {
                     // A writer has filled some, or removed the object.
                     Some(ErrorCode::EXIST | ErrorCode::NOENT) => {}
-                    Some(ErrorCode::CANCELED) if shared != 0 => older = None,
+                    Some(ErrorCode::CANCELED) if like.is_some() => older = None,
                     Some(ErrorCode::NODATA) => {
                         return Err(ImageError::SnapRemoved { image: self.full_name() });
                     }

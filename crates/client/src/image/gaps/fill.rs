@@ -8,10 +8,13 @@ use crate::image::names::data_object;
 use crate::image::{ImageError, Inner};
 use crate::io::{At, ObjectIo};
 use bytes::Bytes;
-use cairn_types::{SnapId, intersect, subtract, union};
+use cairn_types::{intersect, subtract, union};
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind};
-use cairn_wire::rbd::gaps::{FILL, Fill};
+use cairn_wire::rbd::gaps::{FILL, Fill, Parts};
 use cairn_wire::{ErrorCode, Payload, Segment};
+
+/// Most ranges that one request fills. Each may need an operation, and so may the edges of an edit.
+pub const FILL_RANGES_MAX: usize = OPS_MAX / 2;
 
 /// The parent's data for some parts of an object.
 #[derive(Default)]
@@ -24,67 +27,85 @@ struct Copied {
     lost: Vec<(u64, u64)>,
 }
 
+/// An OSD's answer to a change that it has refused.
+struct Reported {
+    gaps: Parts,
+    /// What [`KnownGaps::change`](super::KnownGaps::change) had left before. Changes since then may be newer than it.
+    left: Parts,
+}
+
 impl<I: ObjectIo> Inner<I> {
     /// Notes what a change will need, before its object is marked. One copy then serves all changes that wait.
     pub fn expect_edit(&self, extent: Extent) {
-        let (generation, all) = (self.gaps.generation(), self.parts());
+        let (generation, all) = (self.gaps.generation(), self.gaps.all());
         // This needs no lease: if the lock was broken, no read relies on it before the next acquisition forgets it.
         if self.gaps.of(extent.object).is_none()
             && self.lock.is_held()
             && !self.marks.may_exist(extent.object)
         {
-            self.gaps.learn(extent.object, all.mask, generation);
+            self.gaps.learn(extent.object, all, generation);
         }
-        self.gaps.want(extent.object, all.touching(extent.bytes()) & !all.within(extent.bytes()));
+        self.gaps.want(extent.object, all.split_by(extent.bytes()));
     }
 
-    /// Changes an object that shows the parent where it has gaps, and everywhere if it does not exist.
+    /// Changes an object that shows the parent where it has gaps, and everywhere if it does not exist. The edit itself
+    /// ends the gaps that it covers, so only those at its edges are copied.
     pub async fn edit_around_gaps(&self, extent: Extent, edit: &Edit, at: At) -> Result<(), ImageError> {
-        let (object, all) = (extent.object, self.parts());
-        let (touched, whole) = (all.touching(extent.bytes()), all.within(extent.bytes()));
-        // The gaps that an OSD has reported, and the parts whose change had begun before it was asked.
-        let mut reported: Option<(u64, u64)> = None;
+        let mut reported: Option<Box<Reported>> = None;
+        let (object, touched) = (extent.object, || self.gaps.all().touching(extent.bytes()));
         loop {
-            self.copy_ups.wait_for(object, touched).await;
-            let gaps_now = || match reported {
-                Some((gaps, before)) => gaps & !(self.gaps.change(object, 0) & !before),
-                None => self.gaps.of(object).unwrap_or(0),
+            self.copy_ups.wait_for(object, extent.bytes()).await;
+            let gaps_now = || match &reported {
+                Some(reported) => {
+                    reported.gaps - (reported.left - self.gaps.change(object, Parts::default()))
+                }
+                None => self.gaps.of(object).unwrap_or_default(),
             };
-            let gaps = gaps_now();
-            if gaps & touched == 0 {
+            let (may_be_missing, needs_copy) = {
+                let gaps = gaps_now();
+                let is_untouched =
+                    reported.as_ref().map_or(gaps, |reported| reported.gaps) == self.gaps.all();
+                (is_untouched, !gaps.split_by(extent.bytes()).is_empty())
+            };
+            if !may_be_missing && !needs_copy {
                 // An object that is known to lack these parts is not asked, so this hides nothing from other writes.
-                let hidden = if self.gaps.of(object).is_some() { touched } else { 0 };
-                let (before, generation) = (self.gaps.change(object, hidden), self.gaps.generation());
+                let hidden = match self.gaps.of(object) {
+                    Some(_) => touched(),
+                    None => self.gaps.all().within(extent.bytes()),
+                };
+                let (left, generation) = (self.gaps.change(object, hidden), self.gaps.generation());
                 let gaps = match self.edit_existing(extent, edit, at.clone()).await {
                     Ok(true) => break,
-                    Ok(false) => all.mask,
-                    Err(error) if error.is_gap() => self.gaps_of(object).await?.unwrap_or(all).mask,
+                    Ok(false) => None,
+                    Err(error) if error.is_gap() => Box::pin(self.gaps_of(object)).await?,
                     Err(error) => return Err(error),
                 };
+                let gaps = gaps.unwrap_or(self.gaps.all());
                 self.gaps.learn(object, gaps, generation);
-                reported = Some((gaps, before));
+                reported = Some(Box::new(Reported { gaps, left }));
                 continue;
             }
-            let (mut parts, mut turn) = (gaps & touched, None);
-            if parts & !whole != 0 {
-                turn = self.copy_ups.begin(object);
-                let Some(turn) = &turn else {
-                    self.copy_ups.wait_for(object, u64::MAX).await;
-                    continue;
-                };
+            let turn = if needs_copy { self.copy_ups.begin(object, self.gaps.all()) } else { None };
+            if needs_copy && turn.is_none() {
+                self.copy_ups.wait_for(object, 0..u64::MAX).await;
+                continue;
+            }
+            let mut parts = Parts::none(self.layout.order);
+            if let Some(turn) = &turn {
                 // Writes that have come together join this copy.
                 tokio::task::yield_now().await;
-                parts = gaps_now() & (touched | self.gaps.take_wanted(object));
-                turn.limit_to(parts | touched);
+                let gaps = gaps_now();
+                let others = (gaps & self.gaps.take_wanted(object)) - touched();
+                parts = gaps.split_by(extent.bytes()) | others.first_ranges(FILL_RANGES_MAX);
+                turn.limit_to(parts | touched());
             }
-            // Boxed, so that the future of each write stays small.
             if Box::pin(self.fill(object, parts, Some((extent, edit)), at.clone())).await? {
                 break;
             }
             drop(turn);
             reported = None;
         }
-        self.gaps.change(object, touched);
+        self.gaps.change(object, touched());
         Ok(())
     }
 
@@ -93,15 +114,14 @@ impl<I: ObjectIo> Inner<I> {
     pub async fn fill(
         &self,
         object: u64,
-        parts: u64,
+        parts: Parts,
         edit: Option<(Extent, &Edit)>,
         at: At,
     ) -> Result<bool, ImageError> {
-        let fill = Fill { parts: self.parts().with(parts), shared: 0, like: SnapId(0) };
-        let filled = match self.fill_as(object, fill, edit, at.clone()).await {
+        let filled = match self.fill_as(object, Fill { parts, like: None }, edit, at.clone()).await {
             // The Ceph protocol is on.
             Err(ImageError::Op(error)) if error.code() == Some(ErrorCode::OPNOTSUPP) => {
-                self.fill_as(object, Fill { parts: self.parts(), ..fill }, edit, at).await
+                self.fill_as(object, Fill { parts: self.gaps.all(), like: None }, edit, at).await
             }
             filled => filled,
         };
@@ -123,10 +143,10 @@ impl<I: ObjectIo> Inner<I> {
         at: At,
     ) -> Result<(), ImageError> {
         let edited = edit.map_or(0..0, |(extent, _)| extent.bytes());
-        let copied = fill.parts.with(fill.parts.mask & !fill.shared);
-        let wanted = subtract(&copied.ranges(), &[(edited.start, edited.end - edited.start)]);
+        let copied = if fill.like.is_some() { Vec::new() } else { fill.parts.ranges() };
+        let wanted = subtract(&copied, &[(edited.start, edited.end - edited.start)]);
         let (mut ops, mut payload) = (vec![call("cairn", FILL, |out| fill.encode(out))], Payload::none());
-        self.gaps.change(object, fill.parts.mask);
+        self.gaps.change(object, fill.parts | self.gaps.all().within(edited.clone()));
         let Copied { start, mut content, mut data, lost } =
             self.copy_of(object, &wanted, edited.clone()).await?;
         let mut own = edit.map(|(extent, edit)| self.operation(extent, edit));

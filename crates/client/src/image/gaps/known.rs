@@ -1,66 +1,102 @@
-//! What an open image knows about the gaps of its objects. Sets of parts are masks here.
+//! What an open image knows about the gaps of its objects.
 
+use cairn_wire::rbd::gaps::Parts;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug)]
 struct Object {
-    /// Its gaps at some time, or all parts if it did not exist then.
-    found: Option<u64>,
-    /// Parts whose change this client has begun.
-    changed: u64,
-    /// Parts of which a write needs the parent's data. The next copy takes all.
-    wanted: u64,
+    /// The parts that were never found with data, and whose change this client has not begun; `None` for none.
+    left: Option<Box<Parts>>,
+    /// Whether its gaps were found at some time, or that it did not exist.
+    is_known: bool,
 }
 
-/// About 40 bytes for each object that was used. While nobody else writes, a part that counts as a gap is one.
-#[derive(Debug, Default)]
-pub struct KnownGaps(Mutex<State>);
+impl Object {
+    fn left(&self) -> Parts {
+        self.left.as_deref().copied().unwrap_or_default()
+    }
+
+    fn set_left(&mut self, left: Parts) {
+        match &mut self.left {
+            Some(own) if !left.is_empty() => **own = left,
+            own => *own = None,
+        }
+    }
+}
+
+/// About 170 bytes for each object that was used and may have gaps. While nobody else writes, a part that counts as a
+/// gap is one.
+#[derive(Debug)]
+pub struct KnownGaps {
+    all: Parts,
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
     objects: HashMap<u64, Object>,
+    /// Parts of which a write needs the parent's data. The next copy takes them along.
+    wanted: HashMap<u64, Parts>,
     generation: u64,
 }
 
 impl KnownGaps {
+    pub fn new(order: u8) -> Self {
+        KnownGaps { all: Parts::all(order), state: Mutex::default() }
+    }
+
+    /// All parts of an object.
+    pub fn all(&self) -> Parts {
+        self.all
+    }
+
     /// Forgets all, also the answers that are still on their way.
     pub fn reset(&self) {
-        let mut state = self.0.lock();
-        state.objects = HashMap::new();
-        state.generation += 1;
+        let mut state = self.state.lock();
+        *state = State { generation: state.generation + 1, ..State::default() };
     }
 
     pub fn generation(&self) -> u64 {
-        self.0.lock().generation
+        self.state.lock().generation
+    }
+
+    fn object<'a>(&self, state: &'a mut State, object: u64) -> &'a mut Object {
+        state.objects.entry(object).or_insert_with(|| Object { left: Some(self.all.into()), is_known: false })
     }
 
     /// Takes the answer to a request that was sent in this generation.
-    pub fn learn(&self, object: u64, gaps: u64, generation: u64) {
-        let mut state = self.0.lock();
+    pub fn learn(&self, object: u64, gaps: Parts, generation: u64) {
+        let mut state = self.state.lock();
         if state.generation == generation {
-            state.objects.entry(object).or_default().found.get_or_insert(gaps);
+            let known = self.object(&mut state, object);
+            known.set_left(known.left() & gaps);
+            known.is_known = true;
         }
     }
 
-    pub fn of(&self, object: u64) -> Option<u64> {
-        let known = *self.0.lock().objects.get(&object)?;
-        Some(known.found? & !known.changed)
+    pub fn of(&self, object: u64) -> Option<Parts> {
+        self.state.lock().objects.get(&object).filter(|known| known.is_known).map(Object::left)
     }
 
-    /// Notes a change of parts before it is sent. Returns all parts that were noted so far.
-    pub fn change(&self, object: u64, parts: u64) -> u64 {
-        let mut state = self.0.lock();
-        let known = state.objects.entry(object).or_default();
-        known.changed |= parts;
-        known.changed
+    /// Notes a change of parts before it is sent. Returns the parts that may still be gaps afterwards.
+    pub fn change(&self, object: u64, parts: Parts) -> Parts {
+        let mut state = self.state.lock();
+        let known = self.object(&mut state, object);
+        known.set_left(known.left() - parts);
+        known.left()
     }
 
-    pub fn want(&self, object: u64, parts: u64) {
-        self.0.lock().objects.entry(object).or_default().wanted |= parts;
+    pub fn want(&self, object: u64, parts: Parts) {
+        let mut state = self.state.lock();
+        let parts = parts & self.object(&mut state, object).left();
+        if !parts.is_empty() {
+            let wanted = state.wanted.entry(object).or_default();
+            *wanted = *wanted | parts;
+        }
     }
 
-    pub fn take_wanted(&self, object: u64) -> u64 {
-        self.0.lock().objects.get_mut(&object).map_or(0, |known| std::mem::take(&mut known.wanted))
+    pub fn take_wanted(&self, object: u64) -> Parts {
+        self.state.lock().wanted.remove(&object).unwrap_or_default()
     }
 }

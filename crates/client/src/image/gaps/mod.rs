@@ -1,5 +1,5 @@
-//! Partial copy-up: a write to a clone copies only its part of an object from the parent. The other parts stay
-//! [gaps](cairn_wire::rbd::gaps), which show the parent.
+//! Partial copy-up: a write to a clone copies only the rest of its first and last block from the parent. The other
+//! parts of its object stay [gaps](cairn_wire::rbd::gaps), which show the parent.
 //!
 //! OSDs refuse every request that would take a gap for data, so what a client believes about gaps only saves requests.
 //! The one exception is a read that goes straight to the parent.
@@ -8,7 +8,8 @@ mod complete;
 mod fill;
 mod known;
 
-pub use complete::complete_clones;
+pub use complete::{complete_clones, complete_if_missed};
+pub use fill::FILL_RANGES_MAX;
 pub use known::KnownGaps;
 
 use super::call::{call, output, well_formed};
@@ -26,7 +27,7 @@ pub fn get_gaps() -> Op {
 }
 
 impl Extent {
-    fn bytes(self) -> std::ops::Range<u64> {
+    pub fn bytes(self) -> std::ops::Range<u64> {
         self.offset..self.offset + self.len
     }
 }
@@ -35,10 +36,6 @@ impl<I: ObjectIo> Inner<I> {
     /// Whether objects of the image may have gaps.
     pub fn has_gaps(&self) -> bool {
         self.has_feature(FEATURE_PARTIAL_COPY_UP)
-    }
-
-    pub fn parts(&self) -> Parts {
-        Parts::all(self.layout.order)
     }
 
     /// The gaps of an object in the version that is read; `None` if it does not exist.
@@ -56,8 +53,8 @@ impl<I: ObjectIo> Inner<I> {
         let ops = std::iter::once(get_gaps()).chain(op.map(Op::from)).collect();
         let Some(answer) = self.read_object_with(&name, self.version(), ops).await? else { return Ok(None) };
         let gaps = output(&answer, 0).and_then(|gaps| Parts::decode(&mut Reader::new(gaps)));
-        let gaps = self.parts().with(well_formed(gaps, &self.name, "gaps", &name)?.mask);
-        self.gaps.learn(object, gaps.mask, generation);
+        let gaps = self.gaps.all() & well_formed(gaps, &self.name, "gaps", &name)?;
+        self.gaps.learn(object, gaps, generation);
         Ok(Some((gaps, answer)))
     }
 
@@ -65,20 +62,20 @@ impl<I: ObjectIo> Inner<I> {
     pub fn certain_gaps(&self, object: u64) -> Option<Parts> {
         // The first look may be at what an earlier time with the lock has left.
         self.gaps.of(object).filter(|_| self.snap.is_some() || self.is_certain_owner())?;
-        Some(self.parts().with(self.gaps.of(object)?))
+        self.gaps.of(object)
     }
 
     /// Reads an extent that may have both gaps and data. Returns `None` if its object does not exist.
     pub async fn read_around_gaps(&self, extent: Extent) -> Result<Option<Vec<Piece>>, ImageError> {
         let read = OpKind::Read { offset: extent.offset, len: extent.len };
-        let found = self.with_gaps(extent.object, Some(read)).await?;
-        self.verify_object(extent.object, found.as_ref().map(|(_, answer)| answer.user_version)).await?;
-        let Some((gaps, answer)) = found else { return Ok(None) };
-        let own = self.pieces_of(extent, &answer)?;
-        let gaps = gaps.with(gaps.touching(extent.bytes())).ranges();
-        let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else { return Ok(Some(own)) };
+        let Some((gaps, answer)) = self.with_gaps(extent.object, Some(read)).await? else { return Ok(None) };
+        let (own, version) = (self.pieces_of(extent, &answer)?, Some(answer.user_version));
+        let gaps = gaps.touching(extent.bytes()).ranges();
+        let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
+            return self.verify_object(extent.object, version).await.map(|()| Some(own));
+        };
         let (start, end) = (first.0.max(extent.offset), (last.0 + last.1).min(extent.bytes().end));
-        let parent = self.read_parent(Extent { offset: start, len: end - start, ..extent }).await?;
+        let parent = self.read_parent(Extent { offset: start, len: end - start, ..extent }, version).await?;
         let (mut pieces, mut at) = (Vec::new(), extent.offset);
         for (offset, len) in gaps {
             let (from, to) = (offset.max(start), (offset + len).min(end));

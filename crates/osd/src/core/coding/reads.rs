@@ -46,14 +46,16 @@ fn parts(op: &Op) -> Vec<(u64, Bytes)> {
     offsets.into_iter().zip(answer.data.segments().iter().map(|segment| segment.data().clone())).collect()
 }
 
+fn zeros(len: u64) -> Bytes {
+    ZEROS.get(..len as usize).map_or_else(|| vec![0; len as usize].into(), Bytes::from_static)
+}
+
 /// What the replica would answer, if all that is needed is coded.
 pub(in crate::core) fn holes_for(op: &Op, needed: &[ReadNeeded]) -> Option<Results> {
     let coded = op.view.state()?.coded()?;
     let hole = |need: &ReadNeeded| match *need {
         ReadNeeded::Data { offset, len } if coded.covers(offset..offset + len) => {
-            let data =
-                ZEROS.get(..len as usize).map_or_else(|| vec![0; len as usize].into(), Bytes::from_static);
-            Some(ReadResult::Data(ReadData { data, checksums: Vec::new() }))
+            Some(ReadResult::Data(ReadData { data: zeros(len), checksums: Vec::new() }))
         }
         _ => None,
     };
@@ -161,7 +163,17 @@ impl Osd {
 
     pub(super) fn fill_answer(&mut self, id: OpId, coded: Arc<Coded>) {
         let Some(op) = self.ops.get(&id) else { return };
-        let (object, mut parts) = (op.object.clone(), parts(op));
+        self.fill_parts(id, coded, parts(op));
+    }
+
+    /// Gets the data of a fast-path read whose range is all coded.
+    pub(in crate::core) fn read_from_shards(&mut self, id: OpId, coded: Arc<Coded>, offset: u64, len: u64) {
+        self.fill_parts(id, coded, vec![(offset, zeros(len))]);
+    }
+
+    fn fill_parts(&mut self, id: OpId, coded: Arc<Coded>, mut parts: Vec<(u64, Bytes)>) {
+        let Some(op) = self.ops.get(&id) else { return };
+        let object = op.object.clone();
         let task = self.new_task(op.pgid, Owner::Op(id, coded.generation), |cx| async move {
             fill(&cx, &object, &coded, &mut parts).await?;
             Ok(Outcome::Filled(

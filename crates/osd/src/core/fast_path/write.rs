@@ -47,10 +47,7 @@ fn range<'a>(op: &'a Op, state: &ObjectState) -> Result<(u64, &'a Segment), Decl
     if op.follows_refused {
         return Err(Declined::NoRoom);
     }
-    if !state.exists()
-        || !state.lost().is_empty()
-        || state.gaps.touching(offset..offset.saturating_add(len)) != 0
-    {
+    if !state.exists() || !state.lost().is_empty() || state.has_gap_in(offset..offset.saturating_add(len)) {
         return Err(Declined::NoObject);
     }
     if [offset, offset.saturating_add(len)].iter().any(|edge| merged_by_write(*edge, state.size()).is_some())

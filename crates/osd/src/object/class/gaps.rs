@@ -9,10 +9,10 @@ use cairn_wire::op::{OpKind, OpRequest};
 use cairn_wire::rbd::gaps::{FILL, Fill, Parts};
 
 /// The fill with which a request begins.
-pub fn fill_of(request: &OpRequest) -> Option<Fill> {
+pub fn fill_of(request: &OpRequest) -> Option<Box<Fill>> {
     match &request.ops.first().filter(|op| !op.fail_ok)?.kind {
         OpKind::Call { class, method, input } if &**class == "cairn" && &**method == FILL => {
-            Fill::decode(input).ok()
+            Fill::decode(input).ok().map(Box::new)
         }
         _ => None,
     }
@@ -21,39 +21,36 @@ pub fn fill_of(request: &OpRequest) -> Option<Fill> {
 pub(super) fn get(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     call.work.need()?;
     call.work.knows_gaps = true;
-    answer(|out| call.work.state.gaps.encode(out))
+    answer(|out| call.work.state.gaps().encode(out))
 }
 
 pub(super) fn fill(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     // The OSD has looked only at the first operation.
-    let Some(Fill { parts, shared, like }) = call.work.fill.take() else { return fail(ErrorCode::INVAL) };
-    let is_new = !call.work.state.exists;
-    let before = if is_new { Parts::all(parts.order) } else { call.work.state.gaps };
-    if parts.mask & !before.mask != 0 {
+    let Some(fill) = call.work.fill.take() else { return fail(ErrorCode::INVAL) };
+    let (parts, is_new) = (fill.parts, !call.work.state.exists);
+    let before = if is_new { Parts::all(parts.order()) } else { call.work.state.gaps() };
+    if !(parts - before).is_empty() {
         return fail(ErrorCode::EXIST);
     }
-    if before.mask != 0 && before.order != parts.order {
+    if !before.is_empty() && before.order() != parts.order() {
         return fail(ErrorCode::INVAL);
     }
-    let source = if shared == 0 { None } else { Some(source(call, parts.with(shared), like)?) };
+    let source = fill.like.map(|like| source(call, parts, like)).transpose()?;
     let work = &mut *call.work;
     work.touch();
     if is_new && parts != before {
         // So the log has all of it as changed, and a revert cannot take gaps for zeros.
-        work.truncate(1 << parts.order)?;
+        work.truncate(1 << parts.order())?;
     }
-    work.set_gaps(before.with(before.mask & !parts.mask));
-    work.filled = parts;
-    // The same for these parts, even if the parent has no data there.
-    for (offset, len) in parts.with(if is_new { 0 } else { parts.mask & !shared }).ranges() {
-        work.zero(offset, len)?;
-    }
-    if let Some(source) = source {
-        parts
-            .with(shared)
-            .ranges()
-            .into_iter()
-            .for_each(|(offset, len)| work.change.share(source, offset, len));
+    work.set_gaps(before - parts);
+    work.filled = parts.ranges();
+    for (offset, len) in parts.ranges() {
+        match source {
+            Some(source) => work.change.share(source, offset, len),
+            // So the log has these parts as changed, even if the parent has no data there.
+            None if !is_new => work.zero(offset, len)?,
+            None => {}
+        }
     }
     nothing()
 }
@@ -65,7 +62,7 @@ fn source(call: &mut Call<'_, '_>, parts: Parts, like: SnapId) -> Result<SnapId,
     let is_older = state.is_of(like) && own.is_some_and(|own| known.at < own);
     let has_blocks = |(offset, len): (u64, u64)| {
         offset + len <= size.min(state.size)
-            && state.gaps.touching(offset..offset + len) == 0
+            && !state.has_gap_in(offset..offset + len)
             && !state.coded().is_some_and(|coded| coded.overlaps(offset..offset + len))
     };
     if is_older && state.lost().is_empty() && parts.ranges().into_iter().all(has_blocks) {
