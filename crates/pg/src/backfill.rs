@@ -567,7 +567,7 @@ impl Pg {
             self.missing.insert(object.clone(), item.clone());
             draft.missing.push((object, Some(item)));
         }
-        draft.then.push(OnDurable::Send(from, Body::BackfillAck { through }));
+        draft.then.push(OnDurable::send(from, Body::BackfillAck { through }));
         self.persist(draft);
     }
 }

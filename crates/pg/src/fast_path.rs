@@ -7,8 +7,7 @@
 use crate::Canary;
 use crate::peering::unsettled;
 use crate::{
-    Body, ClientOp, Effect, LogEntry, ObjectKey, OnDurable, OpId, OpKind, PersistToken, Pg, Reach, State,
-    Version,
+    ClientOp, Effect, LogEntry, ObjectKey, OnDurable, OpId, OpKind, PersistToken, Pg, Reach, State, Version,
 };
 use cairn_core::Now;
 use cairn_types::{Epoch, OsdId};
@@ -40,7 +39,7 @@ cairn_wire::flat! {
 /// What follows when a write is durable on this copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stored {
-    /// A replica sends this OSD a [`Body::RepOpReply`].
+    /// A replica sends this OSD a [`crate::Body::RepOpReply`].
     Reply(OsdId, Epoch, Version),
     /// The primary calls [`Pg::confirm_fast_writes`] for itself.
     Confirm(Version),
@@ -177,7 +176,7 @@ impl Pg {
     /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].
     pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: &LogEntry) -> PersistToken {
         self.heard_committed(order.committed_to);
-        self.append_fast_write(entry, OnDurable::Send(from, Body::RepOpReply { version: entry.version }))
+        self.append_fast_write(entry, OnDurable::Reply(from, entry.version))
     }
 
     #[inline(always)]
@@ -195,9 +194,7 @@ impl Pg {
             .front()
             .filter(|(first, after)| *first == token && after.interval == self.interval())?;
         let stored = match after.then[..] {
-            [OnDurable::Send(to, Body::RepOpReply { version })] => {
-                Stored::Reply(to, self.epoch_needed_by(to), version)
-            }
+            [OnDurable::Reply(to, version)] => Stored::Reply(to, self.epoch_needed_by(to), version),
             [OnDurable::Committed(version)] => Stored::Confirm(version),
             _ => return None,
         };
@@ -205,7 +202,7 @@ impl Pg {
         Some(stored)
     }
 
-    /// Whether a [`Body::RepOpReply`] of this epoch may go to [`Pg::confirm_fast_writes`].
+    /// Whether a [`crate::Body::RepOpReply`] of this epoch may go to [`Pg::confirm_fast_writes`].
     pub fn accepts_fast_reply(&mut self, now: Now, epoch: Epoch) -> bool {
         self.allows_fast_path_at(now) && (self.interval()..=self.epoch()).contains(&epoch)
     }

@@ -185,7 +185,10 @@ struct After {
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "a copy sends with each write; a box would be an allocation")]
 enum OnDurable {
-    Send(OsdId, Body),
+    /// Boxed, because each write moves this type several times.
+    Send(OsdId, Box<Body>),
+    /// Send a [`Body::RepOpReply`].
+    Reply(OsdId, Version),
     /// The primary's own copy is durable up to this version.
     Committed(Version),
     /// The primary's activation is durable: activate the others.
@@ -198,6 +201,15 @@ enum OnDurable {
     CheckBases(ReadToken),
     /// All changes before the next step of the revert with this id are durable.
     Revert(u64),
+}
+
+impl OnDurable {
+    fn send(to: OsdId, body: Body) -> OnDurable {
+        match body {
+            Body::RepOpReply { version } => OnDurable::Reply(to, version),
+            body => OnDurable::Send(to, body.into()),
+        }
+    }
 }
 
 /// Transaction in preparation.
@@ -452,7 +464,7 @@ impl Pg {
     /// Sends a message when everything handed to the store so far is durable. State that peers are told must
     /// survive a crash.
     fn send_when_durable(&mut self, to: OsdId, body: Body) {
-        self.when_durable(OnDurable::Send(to, body));
+        self.when_durable(OnDurable::send(to, body));
     }
 
     fn when_durable(&mut self, then: OnDurable) {
@@ -466,7 +478,8 @@ impl Pg {
 
     fn act(&mut self, then: OnDurable) {
         match then {
-            OnDurable::Send(to, body) => self.send(to, body),
+            OnDurable::Send(to, body) => self.send(to, *body),
+            OnDurable::Reply(to, version) => self.send(to, Body::RepOpReply { version }),
             OnDurable::Committed(version) => self.committed(self.whoami, version),
             OnDurable::Activated => self.activate_peers(),
             OnDurable::PullNext(object) => self.pull_next(&object),

@@ -484,7 +484,7 @@ impl Pg {
         let is_current = logged.map_or(need <= self.log.tail(), |version| version == need);
         let failed = Body::PullFailed { object: object.clone(), need };
         let mut draft =
-            Draft { then: SmallVec::from([OnDurable::Send(to, failed.clone())]), ..Draft::default() };
+            Draft { then: SmallVec::from([OnDurable::send(to, failed.clone())]), ..Draft::default() };
         if self.missing.get(&object).is_some_and(|item| item.have == need) {
             // This was the result of rolled-back changes. It must not count as present when they are applied
             // again.
@@ -665,7 +665,7 @@ impl Pg {
         }
         let mut draft = Draft::default();
         let reply = Body::PushReply { object: object.clone(), version, next: piece.next.clone() };
-        draft.then.push(OnDurable::Send(from, reply));
+        draft.then.push(OnDurable::send(from, reply));
         self.put(object, version, piece, draft);
     }
 

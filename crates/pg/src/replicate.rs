@@ -434,7 +434,7 @@ impl Pg {
         if Canary::AckBeforePersist.is_on() {
             self.send(from, reply);
         } else {
-            draft.then.push(OnDurable::Send(from, reply));
+            draft.then.push(OnDurable::send(from, reply));
         }
         Some(draft)
     }

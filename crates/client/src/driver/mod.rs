@@ -146,6 +146,14 @@ impl Shared {
     }
 }
 
+/// Waits for permits. Usually they are free, and then no wait is prepared. None is free while others wait.
+async fn acquire(budget: &Arc<Semaphore>, permits: u32) -> Result<OwnedSemaphorePermit, OpError> {
+    match budget.clone().try_acquire_many_owned(permits) {
+        Ok(share) => Ok(share),
+        Err(_) => Box::pin(budget.clone().acquire_many_owned(permits)).await.map_err(|_| OpError::Closed),
+    }
+}
+
 /// Handle of the client. Dropping it stops the client.
 pub(crate) struct Handle {
     shared: Arc<Shared>,
@@ -170,8 +178,8 @@ impl Handle {
     ) -> Result<OpAnswer, OpError> {
         let cost = cost_bytes(&ops, &data).clamp(1, BYTES_IN_FLIGHT_MAX) as u32;
         // Waiting callers are served in order, which preserves the order of requests.
-        let op = self.shared.ops.clone().acquire_owned().await.map_err(|_| OpError::Closed)?;
-        let bytes = self.shared.bytes.clone().acquire_many_owned(cost).await.map_err(|_| OpError::Closed)?;
+        let op = acquire(&self.shared.ops, 1).await?;
+        let bytes = acquire(&self.shared.bytes, cost).await?;
         let (to, answered) = oneshot::channel();
         let done = Answer { to, _share: Some((op, bytes)) };
         let submit = Submit { object, snaps, ops, data, flags, timeout, done };

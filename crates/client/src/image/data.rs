@@ -391,7 +391,30 @@ impl<I: ObjectIo> Inner<I> {
 
 impl<I: ObjectIo> ParentLink<I> {
     fn read(&self, offset: u64, len: u64) -> Nested<'_, Vec<Piece>> {
-        Box::pin(self.image.read(offset, len))
+        Box::pin(async move {
+            if let Some(source) =
+                std::iter::successors(self.passes(offset, len), |link| link.passes(offset, len)).last()
+            {
+                match source.image.read(offset, len).await {
+                    // An ancestor in between may have been flattened. It has to find that out itself.
+                    Err(
+                        ImageError::SnapRemoved { .. }
+                        | ImageError::Orphan { .. }
+                        | ImageError::Op(OpError::NoPool { .. }),
+                    ) => {}
+                    read => return read,
+                }
+            }
+            self.image.read(offset, len).await
+        })
+    }
+
+    /// The next ancestor, if this one is known to show it in all of a range.
+    fn passes(&self, offset: u64, len: u64) -> Option<Arc<ParentLink<I>>> {
+        let (inner, end) = (&*self.image.inner, offset + len);
+        let next = inner.parent.read().clone().filter(|next| end <= next.overlap)?;
+        let mut objects = offset >> inner.layout.order..inner.layout.object_count(end);
+        (objects.all(|object| inner.is_absent(object)) && inner.usable().is_ok()).then_some(next)
     }
 
     fn allocated(&self, offset: u64, len: u64) -> Nested<'_, Vec<(u64, bool)>> {

@@ -133,5 +133,9 @@ pub fn origin_key(snap: SnapId) -> Bytes {
 
 /// Name of a data object.
 pub fn data_object(prefix: &str, index: u64) -> String {
-    format!("{prefix}.{index:016x}")
+    // `format!` would take a tenth of the client's own instructions for a read.
+    let mut name = String::with_capacity(prefix.len() + 17);
+    name.extend([prefix, "."]);
+    name.extend((0..16).rev().filter_map(|place| char::from_digit((index >> (4 * place)) as u32 & 15, 16)));
+    name
 }

@@ -115,7 +115,7 @@ impl Pg {
         }
         let (missing, more) = self.missing_after(None);
         let (last_update, step_bytes) = (self.log.head(), self.step_bytes());
-        draft.then.push(OnDurable::Send(from, Body::Activated { last_update, missing, more, step_bytes }));
+        draft.then.push(OnDurable::send(from, Body::Activated { last_update, missing, more, step_bytes }));
         self.persist(draft);
     }
 

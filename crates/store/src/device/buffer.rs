@@ -122,6 +122,8 @@ impl AsRef<[u8]> for AlignedBuf {
 pub enum WriteBuf {
     /// A buffer, returned when the write completes.
     Own(AlignedBuf),
+    /// The same, with content that is encrypted already if the store is.
+    Final(AlignedBuf),
     /// Suitably aligned bytes of another owner. They are held until the write completes, and not copied.
     Shared(Bytes),
 }
@@ -130,7 +132,7 @@ impl WriteBuf {
     /// The buffer, if the write owned one.
     pub fn into_own(self) -> Option<AlignedBuf> {
         match self {
-            WriteBuf::Own(buf) => Some(buf),
+            WriteBuf::Own(buf) | WriteBuf::Final(buf) => Some(buf),
             WriteBuf::Shared(_) => None,
         }
     }
@@ -146,7 +148,7 @@ impl Deref for WriteBuf {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
         match self {
-            WriteBuf::Own(buf) => buf,
+            WriteBuf::Own(buf) | WriteBuf::Final(buf) => buf,
             WriteBuf::Shared(bytes) => bytes,
         }
     }

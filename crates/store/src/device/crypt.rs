@@ -197,6 +197,22 @@ impl<D: Device> Crypt<D> {
         buf.into()
     }
 
+    /// The source of a write of adjacent data blocks. They are not in the processor's cache, and the cipher hides the
+    /// time that a plain copy would wait for them.
+    pub fn gather<'a>(&mut self, offset: u64, blocks: impl ExactSizeIterator<Item = &'a [u8]>) -> WriteBuf {
+        const BLOCK: usize = crate::limits::BLOCK_BYTES as usize;
+        let mut buf = self.pool.get(blocks.len() * BLOCK);
+        for ((to, from), offset) in
+            buf.as_chunks_mut::<BLOCK>().0.iter_mut().zip(blocks).zip((offset..).step_by(BLOCK))
+        {
+            match &mut self.cipher {
+                Some(cipher) => cipher.encrypt.copy(offset, from, to),
+                None => to.copy_from_slice(from),
+            }
+        }
+        WriteBuf::Final(buf)
+    }
+
     /// See [`Device::submit`].
     #[inline]
     pub fn submit(&mut self, tag: u64, mut io: Io) {
@@ -208,6 +224,7 @@ impl<D: Device> Crypt<D> {
                     }
                     self.reads[tag as usize] = Some(*offset);
                 }
+                Io::Write { buf: WriteBuf::Final(_), .. } => {}
                 Io::Write { offset, buf: WriteBuf::Own(buf), .. } => cipher.encrypt(*offset, buf),
                 Io::Write { offset, buf, .. } => {
                     let mut encrypted = self.pool.get(buf.len());

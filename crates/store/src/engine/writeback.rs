@@ -40,16 +40,11 @@ impl<D: Device> Engine<D> {
                 None => return,
             };
             let Some(first) = due.first().map(|due| due.unit) else { return };
-            let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
-            for (block, due) in buf.as_chunks_mut::<{ BLOCK_BYTES as usize }>().0.iter_mut().zip(&due) {
-                block.copy_from_slice(self.state.pending.content(due));
-            }
+            let offset = first * BLOCK_BYTES;
+            let buf = self.device.gather(offset, due.iter().map(|due| self.state.pending.content(due)));
             self.counters.writeback_bytes += buf.len() as u64;
             self.writebacks += 1;
-            self.queue_io(
-                Purpose::WriteBack(due),
-                Io::Write { offset: first * BLOCK_BYTES, buf: buf.into(), durable: false },
-            );
+            self.queue_io(Purpose::WriteBack(due), Io::Write { offset, buf, durable: false });
         }
     }
 

@@ -42,6 +42,24 @@ impl Extent {
     }
 }
 
+/// The extents of adjacent slots from place `first` on.
+fn extents_of(first: usize, slots: &[Slot]) -> impl Iterator<Item = Extent> {
+    let mut end = first as u16;
+    let is_next = |a: &Slot, b: &Slot| !a.is_hole() && (a.unit + 1, a.shared) == (b.unit, b.shared);
+    slots.chunk_by(is_next).filter_map(move |run| {
+        let first = end;
+        end += run.len() as u16;
+        (!run[0].is_hole()).then_some(Extent { unit: run[0].unit, first, end, shared: run[0].shared })
+    })
+}
+
+fn push<const N: usize>(extents: &mut SmallVec<Extent, N>, extent: Extent) {
+    match extents.last_mut() {
+        Some(last) if last.is_followed_by(&extent) => last.end = extent.end,
+        _ => extents.push(extent),
+    }
+}
+
 /// The blocks of a shard. Invariant: extents ascend, do not overlap, and are as long as can be.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Extents(SmallVec<Extent, 1>);
@@ -52,7 +70,7 @@ impl Extents {
 
     pub fn of(shard: &Shard) -> Extents {
         let mut extents = Extents::default();
-        extents.push_slots(0, &shard.slots);
+        extents_of(0, &shard.slots).for_each(|extent| push(&mut extents.0, extent));
         extents
     }
 
@@ -101,39 +119,24 @@ impl Extents {
         shard
     }
 
-    /// These extents with other slots from place `first` on.
-    pub(crate) fn with(&self, first: usize, slots: &[Slot]) -> Extents {
-        let mut new = Extents::default();
-        if self.0.len() > 1 {
-            new.0.reserve_exact(self.0.len() + 2);
-        }
-        for extent in self.0.iter().map_while(|extent| extent.within(0..first)) {
-            new.push(extent);
-        }
-        new.push_slots(first, slots);
+    /// Replaces the slots from place `first` on.
+    pub(crate) fn set(&mut self, first: usize, slots: &[Slot]) {
         let end = first + slots.len();
-        for extent in self.after(end).iter().filter_map(|extent| extent.within(end..SHARD_BLOCKS)) {
-            new.push(extent);
-        }
-        new
-    }
-
-    fn push_slots(&mut self, first: usize, slots: &[Slot]) {
-        let mut first = first as u16;
-        let is_next = |a: &Slot, b: &Slot| !a.is_hole() && (a.unit + 1, a.shared) == (b.unit, b.shared);
-        for run in slots.chunk_by(is_next) {
-            let end = first + run.len() as u16;
-            if !run[0].is_hole() {
-                self.push(Extent { unit: run[0].unit, first, end, shared: run[0].shared });
-            }
-            first = end;
-        }
-    }
-
-    fn push(&mut self, extent: Extent) {
-        match self.0.last_mut() {
-            Some(last) if last.is_followed_by(&extent) => last.end = extent.end,
-            _ => self.0.push(extent),
+        // With the neighbours, which the new ones may continue.
+        let from = self.0.partition_point(|extent| usize::from(extent.end) < first);
+        let to = self.0.partition_point(|extent| usize::from(extent.first) <= end);
+        let (old, mut new) = (&self.0[from..to], SmallVec::<Extent, 4>::new());
+        let before = old.first().and_then(|extent| extent.within(0..first));
+        let after = old.last().and_then(|extent| extent.within(end..SHARD_BLOCKS));
+        before
+            .into_iter()
+            .chain(extents_of(first, slots))
+            .chain(after)
+            .for_each(|extent| push(&mut new, extent));
+        self.0.drain(from..to);
+        self.0.insert_from_slice_copy(from, &new);
+        if self.0.len() <= self.0.capacity() / 4 {
+            self.0.shrink_to_fit();
         }
     }
 
@@ -193,7 +196,7 @@ mod tests {
             };
             let slots: Vec<Slot> = (first..first + count).map(slot).collect();
             shard.slots[first..first + count].copy_from_slice(&slots);
-            extents = extents.with(first, &slots);
+            extents.set(first, &slots);
             assert_eq!((&extents, extents.shard()), (&Extents::of(&shard), shard.clone()));
             assert!((0..256).all(|place| extents.slot(place) == shard.slots[place]));
             let own = (base > 0 && !shared).then_some(base + first as u64);

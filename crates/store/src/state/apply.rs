@@ -228,13 +228,21 @@ impl State {
             None if self.has_extents => &none,
             _ => return Ok(false),
         };
+        let mut has_changed = false;
         for (place, new) in (first..).zip(slots) {
-            self.exchange(old.slot(place), *new, discard)?;
+            let old = old.slot(place);
+            has_changed |= (old.unit, old.shared) != (new.unit, new.shared);
+            self.exchange(old, *new, discard)?;
             self.take_over(new.unit, new.crc);
         }
-        let new = old.with(first, slots);
-        if new != *old {
-            self.put_stored(key, (!new.is_empty()).then_some(Stored::Extents(new)));
+        if has_changed {
+            // Without the cache's reference, it is copied only while a checkpoint shares it.
+            let mut stored = stored.unwrap_or_else(|| Arc::new(Stored::Extents(none)));
+            self.shards.take(&key, || Ok::<_, StoreError>(None))?;
+            let Stored::Extents(extents) = Arc::make_mut(&mut stored) else { unreachable!("checked above") };
+            extents.set(first, slots);
+            let is_empty = extents.is_empty();
+            self.put_stored(key, (!is_empty).then_some(stored));
         }
         Ok(true)
     }
@@ -274,12 +282,12 @@ impl State {
         } else {
             Some(Stored::Whole(shard))
         };
-        self.put_stored(key, stored);
+        self.put_stored(key, stored.map(Arc::new));
     }
 
-    fn put_stored(&mut self, key: ShardKey, stored: Option<Stored>) {
+    fn put_stored(&mut self, key: ShardKey, stored: Option<Arc<Stored>>) {
         self.added_bytes += if stored.is_some() { SHARD_BYTES } else { 0 };
-        self.shards.put(key, stored.map(Arc::new), self.generation);
+        self.shards.put(key, stored, self.generation);
     }
 
     /// Removes one reference to a block. The caller informs `pending` of freed blocks.

@@ -20,6 +20,23 @@ fn restart(world: &mut World, osd: OsdId) -> Outcome {
 }
 
 #[test]
+fn a_coded_read_takes_the_fast_path_and_one_block_of_a_shard() {
+    holds(shape(), &[], |world| {
+        world.write(0, 0, 64)?;
+        world.set_code(4, 2)?;
+        world.verify()?;
+        let counts = |world: &World| {
+            let cores = world.osds.values().filter_map(|node| node.core.as_ref());
+            (cores.map(|core| core.path_counts().short_reads).sum::<u64>(), world.verifier.shard_blocks_read)
+        };
+        let before = counts(world);
+        (0..16).try_for_each(|block| world.read(0, block << 12, 4_096))?;
+        assert_eq!(counts(world), (before.0 + 16, before.1 + 16));
+        Ok(())
+    });
+}
+
+#[test]
 fn conversions_read_each_block_once_however_many_snapshots_share_it() {
     let mut world = start(1, shape(), None).unwrap();
     // Zeros in a part of each block make it compressible.
