@@ -26,8 +26,14 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 
 fn status(context: &Context) -> anyhow::Result<()> {
     ask(context, &ShowCeph {}, |ceph| {
+        let protocol = match ceph.incomplete_clones {
+            Some(count @ 1..) => {
+                format!("on, but its clients refuse {count} of the clones: run `cairn ceph enable` again")
+            }
+            _ => if ceph.enabled { "on" } else { "off" }.to_owned(),
+        };
         table(&[
-            ("protocol", if ceph.enabled { "on" } else { "off" }.to_owned()),
+            ("protocol", protocol),
             ("fsid", ceph.fsid),
             ("monitors", ceph.monitors.join(" ")),
             ("clients", if ceph.clients.is_empty() { "none".to_owned() } else { ceph.clients.join(" ") }),

@@ -191,3 +191,27 @@ fn librbd_reads_each_version_of_a_clone_from_before_the_protocol() {
         assert!(client.run(&format!("rbd export {name} -")).stdout == content, "{name}");
     }
 }
+
+#[test]
+fn the_protocol_stays_off_until_the_copies_for_clones_fit() {
+    let cluster = Cluster::new();
+    play(
+        &cluster,
+        "up --detach --mons 1 --osd-size 256MiB
+        image create vms/a --size 32MiB
+        bench image vms/a --workload write --block-size 1MiB --ops 32 --duration 200s
+        image snap create vms/a@base",
+    );
+    for n in 0..8 {
+        play(&cluster, &format!("image clone vms/a@base vms/{n}"));
+        play(
+            &cluster,
+            &format!("bench image vms/{n} --force --workload randwrite --block-size 4KiB --ops 100"),
+        );
+    }
+    cluster.refused(&["ceph", "enable"], "MiB in pool vms, which has room for");
+    assert_eq!(cluster.json(&["ceph", "status"])["enabled"], false);
+    (1..8).for_each(|n| play(&cluster, &format!("image rm --now vms/{n}")));
+    play(&cluster, "ceph enable");
+    assert_eq!(cluster.json(&["ceph", "status"])["incomplete_clones"], 0);
+}

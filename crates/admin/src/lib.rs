@@ -22,6 +22,7 @@ pub mod audit;
 mod call;
 pub mod catalog;
 mod cloud_config;
+mod completion;
 mod copying;
 pub mod dependants;
 pub mod document;

@@ -16,6 +16,9 @@ pub struct CephStatus {
     pub monitors: Vec<String>,
     /// The clients that have a cephx key.
     pub clients: Vec<String>,
+    /// Clones that Ceph's clients refuse until `ceph enable` has completed them. Only the status counts them, while the
+    /// protocol is on and the OSDs answer.
+    pub incomplete_clones: Option<u64>,
 }
 
 impl CephStatus {
@@ -27,6 +30,12 @@ impl CephStatus {
         }
         let monitors =
             mons.values().filter_map(|mon| Some(mon.addrs.first()?.socket.first.to_string())).collect();
-        Ok(CephStatus { enabled: map.ceph_since.is_some(), fsid: map.fsid.to_string(), monitors, clients })
+        Ok(CephStatus {
+            enabled: map.ceph_since.is_some(),
+            fsid: map.fsid.to_string(),
+            monitors,
+            clients,
+            incomplete_clones: None,
+        })
     }
 }

@@ -152,7 +152,16 @@ impl Query for ShowCeph {
     type Output = CephStatus;
 
     async fn read(&self, reader: &Reader) -> anyhow::Result<Self::Output> {
-        Ok(CephStatus::read(&reader.mon).await?)
+        let mut status = CephStatus::read(&reader.mon).await?;
+        if status.enabled {
+            let count = async {
+                crate::completion::count(reader.client().await?, &reader.mon.osd_map().await?).await
+            };
+            // The addresses are also needed while OSDs are down.
+            let counted = tokio::time::timeout(std::time::Duration::from_secs(5), count).await;
+            status.incomplete_clones = counted.ok().and_then(Result::ok);
+        }
+        Ok(status)
     }
 }
 

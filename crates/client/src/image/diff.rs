@@ -342,7 +342,11 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Those of some ranges of an object in which the parent has data.
-    fn parent_data<'a>(&'a self, object: u64, ranges: &'a [(u64, u64)]) -> Nested<'a, Vec<(u64, u64)>> {
+    pub(super) fn parent_data<'a>(
+        &'a self,
+        object: u64,
+        ranges: &'a [(u64, u64)],
+    ) -> Nested<'a, Vec<(u64, u64)>> {
         Box::pin(async move {
             let Some((parent, covered)) = self.parent_of(object).filter(|_| !ranges.is_empty()) else {
                 return Ok(Vec::new());

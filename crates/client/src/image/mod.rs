@@ -81,7 +81,7 @@ pub use clones::{ImageRef, children, clone, clone_locked, clones_elsewhere, name
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
-pub use gaps::complete_clones;
+pub use gaps::{complete_clones, completion_bytes, partial_clones};
 pub use holes::{accept_loss, accepted_loss, images_with, restore_names};
 pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};

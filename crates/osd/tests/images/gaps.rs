@@ -262,9 +262,10 @@ fn fifty_snapshots_share_the_blocks_that_completion_copies() {
             image.create_snapshot(&n.to_string()).await.unwrap();
         }
         pools.admit_rbd_clients();
-        let before = pools.written();
+        let (before, estimate) = (pools.written(), completion_bytes(&io).await.unwrap());
         assert!(complete_clones(&io, |_| {}).await.unwrap().is_empty());
-        assert!(pools.written() - before <= 1 << 20, "{}", pools.written() - before);
+        assert_eq!((pools.written() - before, estimate), ((1 << 20) - BLOCK, (1 << 20) - BLOCK));
+        assert_eq!(completion_bytes(&io).await.unwrap(), 0);
         assert!(content(&image).await == data);
     });
 }

@@ -8,7 +8,7 @@ mod complete;
 mod fill;
 mod known;
 
-pub use complete::{complete_clones, complete_if_missed};
+pub use complete::{complete_clones, complete_if_missed, completion_bytes, partial_clones};
 pub use fill::FILL_RANGES_MAX;
 pub use known::KnownGaps;
 
