@@ -14,11 +14,12 @@ class Cairn:
         self.name, self.program, self.osd_size = name, program, f"{osd_mib}MiB"
         self.osds, self.has_read_cache = osds, has_read_cache
         self.new_osd = ["--no-encryption"] if name == "plain" else []
+        self.store = self.directory(0) / "osd.0/store"
         self.start()
         for osd in range(osds):
             self.prepare(osd)
         self.run("pool", "rm", "vms", "--confirm", "vms")
-        self.run("pool", "create", "p", "--pg-num", 32)
+        self.run("pool", "create", "p", "--pg-num", 32, *(["--size", 1, "--min-size", 1] if osds == 1 else []))
         self.flag("noscrub", True)
         # Older builds have no balancer.
         if "balancer" in self.run("--help"):
@@ -40,7 +41,8 @@ class Cairn:
         """Restarts an OSD with the chosen settings, on a file that is written in full like those of the peers."""
         self.local(osd, "dev", "stop", f"osd.{osd}")
         directory = self.directory(osd) / f"osd.{osd}"
-        fill_holes(directory / "store")
+        if self.osds > 1:
+            fill_holes(directory / "store")
         settings = directory / "daemon.toml"
         if not self.has_read_cache and "\nread_cache_bytes" not in settings.read_text():
             settings.write_text(settings.read_text().replace("[osd]\n", "[osd]\nread_cache_bytes = 0\n"))
@@ -105,7 +107,7 @@ class Cairn:
 
     def is_clean(self):
         pgs = self.query("pg", "ls")
-        return pgs and all(pg["state"] == "active+clean" and len(pg["acting"]) == 3 for pg in pgs)
+        return pgs and all(pg["state"] == "active+clean" and len(pg["acting"]) == min(3, self.osds) for pg in pgs)
 
     def empty_osd(self):
         self.local(2, "dev", "stop", "osd.2")

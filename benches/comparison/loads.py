@@ -5,7 +5,7 @@ import json
 import os
 from typing import Any, Iterator
 
-from machine import WORK, Failure, metered, network_bytes, run
+from machine import WORK, Failure, drop_data, metered, network_bytes, run
 from options import MIB
 
 THROUGH_LIBRARY = ("library", "other", "plain", "coded")
@@ -36,6 +36,14 @@ def write_strided(cluster, image, count, block_bytes, stride):
         written = parse(run(*fio(target, pattern, block_bytes, 8, f"--io_size={count * block_bytes}")))["ops"]
     if written != count:
         raise Failure(f"fio made {written} of {count} writes")
+
+
+def fill_and_drop(cluster: Any, image: str, mib: int) -> None:
+    """Writes all of an image, of which the machine keeps at most 2 GiB at a time."""
+    with cluster.fio(image) as target:
+        for start in range(0, mib, 2048):
+            run(*fio(target, "write", MIB, 8, f"--offset={start}m", f"--size={min(2048, mib - start)}m"))
+            drop_data(cluster.store)
 
 
 @contextlib.contextmanager

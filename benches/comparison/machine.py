@@ -81,6 +81,13 @@ def fill_holes(file: Path) -> None:
         os.fsync(out)
 
 
+def drop_data(store: Path) -> None:
+    """Frees all of a store that lies behind its log and its index."""
+    size = store.stat().st_size
+    start = size // 32 + (1032 << 20)
+    run("fallocate", "--punch-hole", "--offset", start, "--length", size - start, store)
+
+
 def network_bytes():
     """Bytes on the loopback of the script's namespace, and on the links of hosts."""
     rows = (line.replace(":", " ").split() for line in Path("/proc/net/dev").read_text().splitlines()[2:])

@@ -10,7 +10,7 @@ import recovery
 import tables
 from cairn import Cairn, CairnOnHosts
 from ceph import Ceph
-from machine import Failure, run, wait_for_idle_disks
+from machine import Failure, drop_data, run, wait_for_idle_disks
 from options import CLONE_MIB, CLONES, LOADS, MIB, RECOVERIES, THIN_MIB, parse
 from vitastor import Vitastor
 
@@ -25,14 +25,17 @@ def start(name, options):
         kind = CairnOnHosts if options.hosts else Cairn
         cluster = kind(name, program, options.osds, options.osd_mib, not options.no_read_cache)
     elif name == "vitastor":
-        cluster = Vitastor(options.vitastor, options.osd_mib)
+        cluster = Vitastor(options.vitastor, options.osds, options.osd_mib)
     elif name == "ceph":
         cluster, program = Ceph(options.osds, options.coding), "ceph-osd"
     else:
         cluster, program = loads.RawDisk(), "fio"
     print(f"- {name}: {run(program, '--version').strip() if program else cluster.version()}")
     cluster.create("load", options.image_mib)
-    loads.write_strided(cluster, "load", options.image_mib, MIB, MIB)
+    if options.one_osd:
+        loads.fill_and_drop(cluster, "load", options.image_mib)
+    else:
+        loads.write_strided(cluster, "load", options.image_mib, MIB, MIB)
     return cluster
 
 
@@ -86,6 +89,8 @@ def main():
                 if "coded" in clusters:
                     clusters["coded"].wait_until_folded()
                 wait_for_idle_disks()
+                if options.one_osd:
+                    drop_data(clusters[cluster_of(system)].store)
                 figures = results[load, system][turn] = measure(load, system, clusters[cluster_of(system)], options)
                 note = " ".join(f"{key}={tables.number(value)}" for key, value in figures.items())
             except Exception as error:  # One failure must not cost the rest of a long series.

@@ -30,7 +30,7 @@ LOADS = {
     "write32k": Load("32 KiB write, depth 16", "randwrite", 32 * KIB, 16),
     "mix": Load("70/30 mix of 4 KiB, depth 32", "randrw", 4 * KIB, 32),
     "clone": Load("first 4 KiB write to a clone, depth 1", "randwrite", 4 * KIB, 1),
-    "clone64k": Load("sequential 64 KiB write to a clone, depth 8", "write", 64 * KIB, 8),
+    "clone64k": Load("sequential 64 KiB write to a clone, depth 32", "write", 64 * KIB, 32),
     "chain": Load("4 KiB read through eight clones, depth 1", "randread", 4 * KIB, 1),
     "thin": Load("first 4 KiB write to 64 GiB, depth 1", "randwrite", 4 * KIB, 1),
     "first": Load("first 4 KiB write, depth 1", "randwrite", 4 * KIB, 1),
@@ -39,6 +39,8 @@ LOADS = {
 # The number of clones, each of the one before, on whose last a load runs.
 CLONES = {"clone": 1, "clone64k": 1, "chain": 8}
 CLONE_MIB, THIN_MIB = 512, 64 << 10
+# These read no data.
+ONE_OSD_LOADS = {"write1", "write32", "write8k", "write32k", "write64k", "write1m"}
 RECOVERIES = {
     "log": "by log",
     "missed": "1,000 missed writes",
@@ -103,19 +105,26 @@ def parse():
     add("--other", type=program, metavar="FILE", help="another build of cairn, measured through its library")
     add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without peers")
     add("--coding", action="store_true", help="use six OSDs, add the system 'coded', and give Ceph a 4+2 data pool")
+    add("--one-osd", action="store_true", help="use one OSD that keeps no data, so that 64 GiB fit into memory")
     options = parser.parse_args()
     absent = {"other": not options.other and "needs --other", "ceph": options.hosts and "cannot run with --hosts"}
     absent["vitastor"] = absent["ceph"] or not options.vitastor and "needs --vitastor"
     absent["coded"] = not options.coding and "needs --coding"
     if options.coding and (options.hosts or options.vitastor):
         parser.error("--coding cannot run with --hosts or --vitastor")
-    options.osds = 6 if options.coding else 3
+    if options.one_osd:
+        if options.coding or options.hosts or not set(options.loads) <= ONE_OSD_LOADS:
+            parser.error(f"--one-osd needs --loads of {','.join(sorted(ONE_OSD_LOADS))}, and no --coding or --hosts")
+        absent.update(dict.fromkeys(("ceph", "raw"), "cannot run with --one-osd"))
+    options.osds = 6 if options.coding else 1 if options.one_osd else 3
     options.systems = options.systems or [name for name in SYSTEMS if name != "plain" and not absent.get(name)]
     for name in filter(absent.get, options.systems):
         parser.error(f"the system '{name}' {absent[name]}")
     sustained_mib = options.sustained_mib if "sustained" in options.loads else 0
     options.osd_mib = (options.image_mib + sustained_mib) * 15 // 4 // options.osds
     options.osd_mib += 768 if sustained_mib > 1024 or options.coding else 1792
+    if options.one_osd:
+        options.osd_mib = options.image_mib * 5 // 4 + (16 << 10)
     return options
 
 

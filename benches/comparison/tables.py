@@ -8,10 +8,10 @@ from options import CLONES, LOADS, RECOVERIES, SIX_LOADS, SYSTEMS
 RATIOS = {
     ("vhost", "library"): dict.fromkeys(SIX_LOADS, 0.9),
     ("nbd", "library"): {},
-    ("library", "ceph"): {"write1": 4.5, "write32": 8.5, **dict.fromkeys(CLONES, 2.0)},
-    ("vhost", "ceph"): {"read1": 2.9, "read32": 5.3, "write1": 4.5, "write32": 8.5},
+    ("library", "ceph"): {"write1": 4.5, "write32": 8.5},
+    ("vhost", "ceph"): {"read1": 2.9, "read32": 5.3, "write1": 4.5, "write32": 8.5, **dict.fromkeys(CLONES, 2.0)},
     ("library", "vitastor"): dict(zip(SIX_LOADS, (1.25, 1.25, 1.0, 1.2, 1.5, 1.6)), write64k=1.0, sustained=1.0),
-    ("vhost", "vitastor"): {},
+    ("vhost", "vitastor"): dict.fromkeys([*CLONES, "thin"], 1.0),
     ("library", "other"): {},
     ("library", "plain"): {},
 }

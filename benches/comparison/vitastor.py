@@ -1,4 +1,4 @@
-"""Three OSDs of an installed Vitastor, with durable writes and checksums. Its methods are those of `Cairn`."""
+"""The OSDs of an installed Vitastor, with durable writes and checksums. Its methods are those of `Cairn`."""
 
 import contextlib
 import json
@@ -13,7 +13,7 @@ CONF = DIRECTORY / "vitastor.conf"
 ETCD, ETCD_PEER = "http://127.0.0.1:12379", "http://127.0.0.1:12380"
 CHECKSUMS = ["--data_csum_type", "crc32c", "--csum_block_size", "4096"]
 DURABLE = ["--data_io", "directsync", "--disable_data_fsync", "1", "--immediate_commit", "all"]
-POOL = {"name": "p", "failure_domain": "osd", "scheme": "replicated", "pg_size": 3, "pg_minsize": 2, "pg_count": 32}
+POOL = {"name": "p", "failure_domain": "osd", "scheme": "replicated", "pg_count": 32}
 FLAGS = {"norecover": "no_recovery", "nobackfill": "no_rebalance"}
 
 
@@ -33,7 +33,7 @@ def states() -> list[list[str]]:
 
 
 class Vitastor:
-    def __init__(self, prefix: Path, osd_mib: int) -> None:
+    def __init__(self, prefix: Path, osds: int, osd_mib: int) -> None:
         engines = [*prefix.glob("lib*/libfio_vitastor.so"), *prefix.glob("lib/*/libfio_vitastor.so")]
         if not engines:
             raise Failure(f"there is no libfio_vitastor.so below {prefix}/lib: install vitastor-fio")
@@ -49,8 +49,11 @@ class Vitastor:
         self.flag("norecover", False)
         monitor = prefix / "lib/vitastor/mon/mon-main.js"
         spawn("mon", "node", monitor, "--config_path", CONF, "--mon_http_ip", "127.0.0.1")
-        self.osds = [self.start_osd(osd, osd_mib) for osd in range(3)]
-        etcd("put", "/vitastor/config/pools", json.dumps({"1": {**POOL, "immediate_commit": "all"}}))
+        self.store = DIRECTORY / "osd.0"
+        run("truncate", "--size", f"{osd_mib}M", self.store)
+        self.osds = [self.start_osd(osd, osd_mib if osds > 1 else 0) for osd in range(osds)]
+        pool = {**POOL, "pg_size": osds, "pg_minsize": min(2, osds), "immediate_commit": "all"}
+        etcd("put", "/vitastor/config/pools", json.dumps({"1": pool}))
         wait_for("active PGs", self.is_clean)
 
     def version(self) -> str:

@@ -14,7 +14,7 @@ use cairn_osd::message::{from_frame, reply_frame, to_frame};
 use cairn_osd::object::Sender;
 use cairn_store::device::AlignedBuf;
 use cairn_types::*;
-use cairn_wire::op::{OpKind, OpRequest};
+use cairn_wire::op::{OpKind, OpRequest, SnapContext};
 use cairn_wire::{ErrorCode, Frame, Payload, RequestId};
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -41,6 +41,7 @@ pub struct Cluster {
     conns: Vec<[usize; 2]>,
     primaries: BTreeMap<PgId, usize>,
     effects: Vec<Effect>,
+    snaps: SnapContext,
     sent: u64,
     answered: u64,
 }
@@ -78,8 +79,9 @@ impl Cluster {
         let superblocks =
             map.osds.iter().flat_map(|(osd, info)| Some(Superblock::new(map.fsid, info.uuid?, *osd)));
         let nodes = superblocks.map(|superblock| Node::new(now, superblock, shape)).collect();
-        let (conns, primaries, effects) = Default::default();
-        let mut cluster = Cluster { shape, nodes, now, map, conns, primaries, effects, sent: 0, answered: 0 };
+        let (conns, primaries, effects, snaps) = Default::default();
+        let mut cluster =
+            Cluster { shape, nodes, now, map, conns, primaries, effects, snaps, sent: 0, answered: 0 };
         let batch = MapBatch { full: Some(cluster.map.clone()), increments: Vec::new(), oldest: Epoch(1) };
         cluster.tell_all(|| Event::Maps(batch.clone()));
         for _ in 0..100 {
@@ -102,6 +104,18 @@ impl Cluster {
         for object in 0..self.shape.objects {
             self.send(|| (object, OpKind::Write { offset: 0, len: OBJECT_BYTES }, whole.clone()));
             self.settle();
+        }
+    }
+
+    /// Takes a snapshot, and lets a write make the clone of each object.
+    pub fn snapshot(&mut self) {
+        self.snaps = SnapContext { seq: 1, ids: vec![SnapId(1)].into(), since: 0 };
+        let block = Payload::of(0, Bytes::from_static(&[0; 4096]));
+        for object in 0..self.shape.objects {
+            self.send(|| (object, OpKind::Write { offset: 0, len: 4096 }, block.clone()));
+            if object % 16 == 15 {
+                self.settle();
+            }
         }
     }
 
@@ -128,7 +142,7 @@ impl Cluster {
             epoch: self.map.epoch,
             pg: PgId { pool: POOL, seed: stable_mod(hash, self.shape.pgs) },
             object: ObjectId { pool: POOL, hash, namespace, key, name, snap: SnapId::HEAD },
-            snaps: Default::default(),
+            snaps: self.snaps.clone(),
             mtime: self.now.wall,
             flags: Default::default(),
             ops: vec![kind.into()].into(),

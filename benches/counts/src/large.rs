@@ -14,8 +14,20 @@ const WARM_READS: u64 = 200_000;
 const WRITES: Load = Load { ops: 65_536, ..LOADS[0] };
 const READS: Load = Load { ops: 16_384, batch: 1, ..LOADS[1] };
 
+/// Each count with its limits: without a snapshot, and when almost each write is the first to its block after one.
+const LIMITS: [(&str, [f64; 2]); 8] = [
+    ("write: device writes", [1.3, 1.3]),
+    ("write: KiB written", [10.0, 11.0]),
+    ("write: KiB of these to the index", [1.5, 2.5]),
+    ("write: device reads", [0.2, 0.2]),
+    ("write: KiB read", [1.2, 2.5]),
+    ("write: share on the general path", [0.03, 0.03]),
+    ("read: device reads", [2.0, 2.2]),
+    ("read: device reads in sequence", [1.02, 1.4]),
+];
+
 /// Prints the counts for an OSD with so many GiB of data. Returns those that exceed their limit.
-pub fn measure(gib: u64) -> Vec<&'static str> {
+pub fn measure(gib: u64, has_snapshot: bool) -> Vec<&'static str> {
     let shape = Shape {
         osds: 1,
         pgs: 128,
@@ -26,44 +38,50 @@ pub fn measure(gib: u64) -> Vec<&'static str> {
     };
     let (mut cluster, mut rng) = (Cluster::start(shape), Rng::new(1));
     cluster.fill();
+    if has_snapshot {
+        cluster.snapshot();
+    }
     run(&mut cluster, &mut rng, Load { ops: WARM_WRITES, ..WRITES });
     run(&mut cluster, &mut rng, Load { ops: WARM_READS, ..LOADS[1] });
-    let stats = |cluster: &Cluster| cluster.nodes[0].medium.stats();
-
     meter::begin();
+    let counts = count(&mut cluster, &mut rng);
+    meter::end();
+
+    println!("write: operations\t{}\nread: operations\t{}", WRITES.ops, READS.ops);
+    let mut risen = Vec::new();
+    for ((name, limits), count) in LIMITS.into_iter().zip(counts) {
+        println!("{name}\t{count:.2}");
+        risen.extend((count > limits[usize::from(has_snapshot)]).then_some(name));
+    }
+    println!("decoded entries: MiB\t{}", cluster.nodes[0].cached_mib());
+    let (mib, start) = cluster.nodes.remove(0).restart();
+    println!("start after a kill: MiB read\t{mib}\nstart after a kill: seconds\t{start:.1}");
+    risen
+}
+
+/// Runs writes and reads. Returns their counts in the order of [`LIMITS`].
+fn count(cluster: &mut Cluster, rng: &mut Rng) -> [f64; LIMITS.len()] {
+    let stats = |cluster: &Cluster| cluster.nodes[0].medium.stats();
     let stored = cluster.nodes[0].counters();
-    let (before, paths) = (stats(&cluster), cluster.nodes[0].osd.path_counts());
-    meter::counted(&mut || run(&mut cluster, &mut rng, WRITES));
-    let SimStats { reads, read_bytes, writes, written_bytes, .. } = stats(&cluster);
+    let (before, paths) = (stats(cluster), cluster.nodes[0].osd.path_counts());
+    meter::counted(&mut || run(cluster, rng, WRITES));
+    let SimStats { reads, read_bytes, writes, written_bytes, .. } = stats(cluster);
     let fast_writes = cluster.nodes[0].osd.path_counts().fast_writes - paths.fast_writes;
     let Counters { log_bytes, writeback_bytes, .. } = cluster.nodes[0].counters();
     let data_bytes = log_bytes - stored.log_bytes + writeback_bytes - stored.writeback_bytes;
     let each = |sum: u64| sum as f64 / WRITES.ops as f64;
 
-    let (after_writes, rounds) = (stats(&cluster), cluster.nodes[0].read_rounds());
-    meter::counted(&mut || run(&mut cluster, &mut rng, READS));
+    let rounds = cluster.nodes[0].read_rounds();
+    meter::counted(&mut || run(cluster, rng, READS));
     let each_read = |sum: u64| sum as f64 / READS.ops as f64;
-    let counts = [
-        ("write: device writes", each(writes - before.writes), 1.3),
-        ("write: KiB written", each(written_bytes - before.written_bytes) / 1024.0, 10.0),
-        (
-            "write: KiB of these to the index",
-            each(written_bytes - before.written_bytes - data_bytes) / 1024.0,
-            1.5,
-        ),
-        ("write: device reads", each(reads - before.reads), 0.2),
-        ("write: KiB read", each(read_bytes - before.read_bytes) / 1024.0, 1.2),
-        ("write: share on the general path", 1.0 - each(fast_writes), 0.03),
-        ("read: device reads", each_read(stats(&cluster).reads - after_writes.reads), 2.0),
-        ("read: device reads in sequence", each_read(cluster.nodes[0].read_rounds() - rounds), 1.02),
-    ];
-    meter::end();
-    println!("write: operations\t{}\nread: operations\t{}", WRITES.ops, READS.ops);
-    for (name, count, _) in counts {
-        println!("{name}\t{count:.2}");
-    }
-    println!("decoded entries: MiB\t{}", cluster.nodes[0].cached_mib());
-    let (mib, start) = cluster.nodes.remove(0).restart();
-    println!("start after a kill: MiB read\t{mib}\nstart after a kill: seconds\t{start:.1}");
-    counts.iter().filter(|(_, count, limit)| count > limit).map(|(name, ..)| *name).collect()
+    [
+        each(writes - before.writes),
+        each(written_bytes - before.written_bytes) / 1024.0,
+        each(written_bytes - before.written_bytes - data_bytes) / 1024.0,
+        each(reads - before.reads),
+        each(read_bytes - before.read_bytes) / 1024.0,
+        1.0 - each(fast_writes),
+        each_read(stats(cluster).reads - reads),
+        each_read(cluster.nodes[0].read_rounds() - rounds),
+    ]
 }

@@ -49,7 +49,7 @@ const LOADS: [Load; 3] = [
         len: 64 << 10,
         batch: 1,
         ops: 512,
-        limits: [50.0 + CHECKS, 9.3],
+        limits: [46.5 + CHECKS, 9.3],
     },
 ];
 
@@ -97,10 +97,16 @@ fn measure() -> Vec<&'static str> {
 }
 
 fn main() -> Result<(), String> {
-    let risen = match std::env::args().nth(1).map(|gib| gib.parse()) {
-        None => measure(),
-        Some(Ok(gib @ 1..=16_384)) => large::measure(gib),
-        Some(_) => return Err("usage: counts [GIB], with 1 to 16384 GiB".into()),
+    let option = std::env::args().nth(2);
+    let risen = match (std::env::args().nth(1).map(|gib| gib.parse()), option.as_deref()) {
+        (None, _) => measure(),
+        (Some(Ok(gib @ 1..=16_384)), None) => large::measure(gib, false),
+        (Some(Ok(gib @ 64..=16_384)), Some("snapshot")) => large::measure(gib, true),
+        _ => {
+            return Err(
+                "usage: counts [GIB [snapshot]], with 1 to 16384 GiB, or from 64 with a snapshot".into()
+            );
+        }
     };
     if risen.is_empty() { Ok(()) } else { Err(format!("counts above their limits: {}", risen.join(", "))) }
 }
