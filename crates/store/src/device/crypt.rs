@@ -197,8 +197,7 @@ impl<D: Device> Crypt<D> {
         buf.into()
     }
 
-    /// The source of a write of adjacent data blocks. They are not in the processor's cache, and the cipher hides the
-    /// time that a plain copy would wait for them.
+    /// The source of a write of adjacent data blocks. The cipher reads them where they are, which saves a copy.
     pub fn gather<'a>(&mut self, offset: u64, blocks: impl ExactSizeIterator<Item = &'a [u8]>) -> WriteBuf {
         const BLOCK: usize = crate::limits::BLOCK_BYTES as usize;
         let mut buf = self.pool.get(blocks.len() * BLOCK);
