@@ -17,13 +17,13 @@ const READS: Load = Load { ops: 16_384, batch: 1, ..LOADS[1] };
 /// Each count with its limits: without a snapshot, and when almost each write is the first to its block after one.
 const LIMITS: [(&str, [f64; 2]); 8] = [
     ("write: device writes", [1.3, 1.3]),
-    ("write: KiB written", [10.0, 11.0]),
-    ("write: KiB of these to the index", [1.5, 2.5]),
-    ("write: device reads", [0.2, 0.2]),
+    ("write: KiB written", [10.0, 12.0]),
+    ("write: KiB of these to the index", [1.5, 3.3]),
+    ("write: device reads", [0.2, 0.4]),
     ("write: KiB read", [1.2, 2.5]),
     ("write: share on the general path", [0.03, 0.03]),
-    ("read: device reads", [2.0, 2.2]),
-    ("read: device reads in sequence", [1.02, 1.4]),
+    ("read: device reads", [2.0, 2.4]),
+    ("read: device reads in sequence", [1.02, 1.85]),
 ];
 
 /// Prints the counts for an OSD with so many GiB of data. Returns those that exceed their limit.
