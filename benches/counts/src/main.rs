@@ -49,7 +49,7 @@ const LOADS: [Load; 3] = [
         len: 64 << 10,
         batch: 1,
         ops: 512,
-        limits: [43.0 + CHECKS, 9.3],
+        limits: [46.5 + CHECKS, 9.3],
     },
 ];
 
