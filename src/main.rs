@@ -36,8 +36,10 @@ enum Command {
     Health,
     /// Show the available space of each pool, and whether it can recover from a failure
     Df,
-    /// Print cluster events as they happen
+    Log(cmd::log::Args),
+    /// Print new entries of the cluster log as they happen
     Watch,
+    Report(cmd::report::Args),
     /// List the build and level of each process
     Versions,
     Ui(cmd::ui::Args),
@@ -153,7 +155,9 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Dev(command) => cmd::dev::run(&context, command),
         Command::Status => cmd::done(cmd::status::run(&context)),
         Command::Health => cmd::health::run(&context),
-        Command::Watch => cmd::done(cmd::watch::run(&context)),
+        Command::Log(args) => cmd::done(cmd::log::run(&context, &args)),
+        Command::Watch => cmd::done(cmd::log::watch(&context)),
+        Command::Report(args) => cmd::done(cmd::report::run(&context, args)),
         Command::Versions => cmd::done(cmd::versions::run(&context)),
         Command::Ui(args) => cmd::done(cmd::ui::run(&context, &args)),
         Command::Metrics(command) => cmd::done(cmd::metrics::run(command)),
@@ -202,8 +206,10 @@ fn main() -> ExitCode {
     let _ = cairn_net::raise_open_files();
     version::act_as(cairn_types::Build::COMMAND);
     cairn_admin::progress::observe(cmd::bars::TERMINAL);
-    match run(Cli::parse()) {
-        Ok(code) => code,
-        Err(error) => cmd::failed(&error),
-    }
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => return cmd::misused(&error),
+    };
+    let format = cli.context.format;
+    run(cli).unwrap_or_else(|error| cmd::failed(format, error))
 }

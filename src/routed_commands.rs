@@ -6,7 +6,7 @@ use clap::{Command, CommandFactory};
 
 /// Last words of commands that change nothing.
 const READS: &str = "ls show info status health watch versions tree df du diff children disks why whatif log safe-to-stop \
-    ls-unfound history top export export-diff signers get interfaces host";
+    ls-unfound history top export export-diff signers get interfaces host slow-ops report";
 
 /// Other commands that are no actions, with their subcommands.
 const EXCEPTIONS: [(&[&str], &str); 8] = [
@@ -51,14 +51,6 @@ fn only_actions_on_the_callers_files_lack_a_route() {
         ALL.iter().filter(|action| action.no_route.is_some()).map(|action| action.command).collect();
     assert_eq!(
         local,
-        [
-            "auth create",
-            "auth rotate",
-            "mon add",
-            "peer invite",
-            "image import",
-            "image import-diff",
-            "vm import"
-        ]
+        ["auth rotate", "mon add", "peer invite", "image import", "image import-diff", "vm import"]
     );
 }

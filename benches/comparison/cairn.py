@@ -83,7 +83,7 @@ class Cairn:
 
     @contextlib.contextmanager
     def serving(self, protocol, image):
-        socket, log = WORK / "gateway.sock", WORK / "gateway.log"
+        socket, log = WORK / f"{image}.sock", WORK / f"{image}.log"
         socket.unlink(missing_ok=True)
         with background(*self.command(protocol, "serve", f"p/{image}", "--socket", socket), output=log) as gateway:
             wait_for("the gateway", lambda: socket.exists() or gateway.poll() is not None, every=0.01)

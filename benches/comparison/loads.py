@@ -3,12 +3,16 @@
 import contextlib
 import json
 import os
-from typing import Any, Iterator
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Callable, Iterator
 
 from machine import WORK, Failure, drop_data, metered, network_bytes, run
-from options import MIB
+from options import MIB, Load
 
 THROUGH_LIBRARY = ("library", "other", "plain", "coded")
+# Seconds for a client to start or end.
+FLOOD_MARGIN = 1.5
 
 
 class RawDisk:
@@ -87,6 +91,15 @@ def client(system, cluster, image, load, seconds):
     else:
         with cluster.fio(image) as target:
             yield fio(target, pattern, block_bytes, depth, "--time_based", f"--runtime={duration}")
+
+
+@contextlib.contextmanager
+def flood(system: str, cluster: Any, image: str, load: Load, seconds: float) -> Iterator[Callable[[], dict[str, float]]]:
+    """Runs a load from before a measurement of `seconds` until after it. The function waits for its rate."""
+    with client(system, cluster, image, load, seconds + 2 * FLOOD_MARGIN) as command, ThreadPoolExecutor() as threads:
+        output = threads.submit(run, *command, seconds=seconds + 2 * FLOOD_MARGIN)
+        time.sleep(FLOOD_MARGIN * 2 / 3)
+        yield lambda: {"flood_rate": parse(output.result())["rate"]}
 
 
 def parse(output):

@@ -11,7 +11,7 @@ import tables
 from cairn import Cairn, CairnOnHosts
 from ceph import Ceph
 from machine import Failure, drop_data, run, wait_for_idle_disks
-from options import CLONE_MIB, CLONES, LOADS, MIB, RECOVERIES, THIN_MIB, parse
+from options import CLONE_MIB, CLONES, FLOOD_MIB, FLOODS, LOADS, MIB, RECOVERIES, THIN_MIB, parse
 from vitastor import Vitastor
 
 
@@ -70,6 +70,11 @@ def measure(load, system, cluster, options):
         with loads.temporary_clone(cluster, CLONE_MIB, CLONES[load]) as image:
             wait_for_idle_disks()
             return loads.measure(system, cluster, image, LOADS[load], seconds)
+    if load in FLOODS:
+        with loads.temporary_image(cluster, FLOOD_MIB) as image:
+            loads.write_strided(cluster, image, FLOOD_MIB, MIB, MIB)
+            with loads.flood(system, cluster, image, FLOODS[load], seconds) as flooded:
+                return {**loads.measure(system, cluster, "load", LOADS[load], seconds), **flooded()}
     if load in ("first", "thin"):
         with loads.temporary_image(cluster, THIN_MIB if load == "thin" else options.image_mib) as image:
             return loads.measure(system, cluster, image, LOADS[load], seconds)

@@ -34,8 +34,13 @@ LOADS = {
     "chain": Load("4 KiB read through eight clones, depth 1", "randread", 4 * KIB, 1),
     "thin": Load("first 4 KiB write to 64 GiB, depth 1", "randwrite", 4 * KIB, 1),
     "first": Load("first 4 KiB write, depth 1", "randwrite", 4 * KIB, 1),
+    "flood1m": Load("4 KiB write, depth 1, beside 1 MiB writes at depth 32", "randwrite", 4 * KIB, 1),
+    "flood4k": Load("4 KiB write, depth 1, beside 4 KiB writes at depth 256", "randwrite", 4 * KIB, 1),
     "sustained": Load("sustained 4 KiB write, depth 32", "randwrite", 4 * KIB, 32),
 }
+# What another client does to another image meanwhile.
+FLOODS = {"flood1m": Load("", "write", MIB, 32), "flood4k": Load("", "randwrite", 4 * KIB, 256)}
+FLOOD_MIB = 256
 # The number of clones, each of the one before, on whose last a load runs.
 CLONES = {"clone": 1, "clone64k": 1, "chain": 8}
 CLONE_MIB, THIN_MIB = 512, 64 << 10

@@ -2,7 +2,7 @@
 
 from statistics import median
 
-from options import CLONES, LOADS, RECOVERIES, SIX_LOADS, SYSTEMS
+from options import CLONES, FLOODS, LOADS, RECOVERIES, SIX_LOADS, SYSTEMS
 
 # The least ratios of rates that are wanted. Those to Ceph are what Vitastor reaches.
 RATIOS = {
@@ -10,7 +10,8 @@ RATIOS = {
     ("nbd", "library"): {},
     ("library", "ceph"): {"write1": 4.5, "write32": 8.5},
     ("vhost", "ceph"): {"read1": 2.9, "read32": 5.3, "write1": 4.5, "write32": 8.5, **dict.fromkeys(CLONES, 2.0)},
-    ("library", "vitastor"): dict(zip(SIX_LOADS, (1.25, 1.25, 1.0, 1.2, 1.5, 1.6)), write64k=1.0, sustained=1.0),
+    ("library", "vitastor"): dict(zip(SIX_LOADS, (1.25, 1.25, 1.0, 1.2, 1.5, 1.6)), write64k=1.0, sustained=1.0)
+    | dict.fromkeys(FLOODS, 5.0),
     ("vhost", "vitastor"): dict.fromkeys([*CLONES, "thin"], 1.0),
     ("library", "other"): {},
     ("library", "plain"): {},
@@ -74,6 +75,7 @@ def show(results, on_hosts, has_coding):
     by_system("CPU time of the whole machine for one operation, µs", "cpu_us", middle)
     by_system("99th percentile of the latency, µs", "p99_us", middle)
     by_system("99.9th percentile of the latency, µs", "p999_us", middle)
+    by_system("Operations a second of the flood", "flood_rate", spread, FLOODS)
     if on_hosts:
         title = "Bytes on the links between hosts, in % of the bytes read (goal: at most 5)"
         reads = [load for load in LOADS if load.startswith("read")]

@@ -23,6 +23,7 @@ pub mod ha;
 pub mod health;
 mod history;
 pub mod image;
+pub mod log;
 pub mod metrics;
 pub mod mon;
 pub mod nbd;
@@ -33,6 +34,7 @@ pub mod osd;
 pub mod peer;
 pub mod pg;
 pub mod pool;
+pub mod report;
 pub mod rule;
 pub mod schedule;
 pub mod status;
@@ -45,7 +47,6 @@ pub mod user;
 pub mod versions;
 pub mod vhost;
 pub mod vm;
-pub mod watch;
 
 mod output;
 pub mod pool_client;
@@ -107,11 +108,28 @@ pub fn done(outcome: anyhow::Result<()>) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints an error and returns the exit code. A closed output pipe is no error: the reader has seen enough.
-pub fn failed(error: &anyhow::Error) -> ExitCode {
-    if output::is_broken_pipe(error) {
+pub fn failed(format: Format, error: anyhow::Error) -> ExitCode {
+    if output::is_broken_pipe(&error) {
         return ExitCode::SUCCESS;
     }
+    let line = match format {
+        Format::Text => format!("cairn: {}", sentence(&error)),
+        Format::Json => cairn_api::Problem::from(error).of_command().to_string(),
+    };
     // After a hangup the terminal is gone, and `eprintln!` would panic.
-    let _ = writeln!(std::io::stderr(), "cairn: {}", sentence(error));
+    let _ = writeln!(std::io::stderr(), "{line}");
     ExitCode::FAILURE
+}
+
+/// Prints what the parser says about a command line, or the help, and returns the exit code.
+pub fn misused(error: &clap::Error) -> ExitCode {
+    // The line has not been parsed, so only its words tell the format.
+    let words: Vec<_> = std::env::args_os().collect();
+    let is_json = words.iter().any(|word| word == "--format=json")
+        || words.windows(2).any(|two| two == ["--format", "json"]);
+    if !is_json || !error.use_stderr() {
+        error.exit();
+    }
+    _ = failed(Format::Json, cairn_admin::refusal(error).into());
+    ExitCode::from(2)
 }

@@ -156,6 +156,19 @@ export function sample(size, note = 'Debian 13') {
       ...vms.map(({ name }) => ({ name, size: 32 * GIB, used_by: [`VM ${name}`] })),
     ].map((image) => ({ pool: 'vms', id: '1', snapshots: 1, parent: null, ...image })),
     'images/vms/web-1/snapshots': [{ snapshot: note, created_ms: now - DAY, size: 32 * GIB, clones: 0 }],
+    'images/vms/web-1/limits': [{ name: 'iops_limit', value: 2000, source: 'pool' }],
+    load: {
+      images: vms.slice(0, 12).map(({ name, node }, at) => ({
+        name: `vms/${name}`, clients: [`${node}@${note}`], read_ops_per_s: 2400 / (at + 1), write_ops_per_s: 900 / (at + 1), read_bytes_per_s: (40 * MIB) / (at + 1),
+        write_bytes_per_s: (17 * MIB) / (at + 1), read_p99_us: 410, write_p99_us: 1250,
+      })),
+    },
+    log: [['warning', 'osd', `osd.3 is down: ${note}`], ['info', 'osd', 'osd.3 is up after 41 s']]
+      .map(([level, source, text], id) => ({ id, time_ms: now - 3 * HOUR + id * 41_000, level, source, text })),
+    'slow-ops': {
+      operations: [{ osd: 1, time_ms: now, pending: false, client: 'n1@n1', kind: 'write', bytes: 4096, target: `vms/${note}`, total_us: 81_000, cause: 'peer', peer: 3 }],
+      warnings: [],
+    },
     osds: { osds },
     disks: osds.map(({ id, machine, device }) => ({ node: machine, path: device, size_bytes: 3.5 * TIB, model: 'NVMe 3840', serial: `S64H${id}`, state: 'in use', content: `osd.${id}` })),
     balancer: { state: 'idle', reason: 'the OSDs are even' },

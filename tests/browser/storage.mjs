@@ -154,3 +154,24 @@ test('what somebody does is left alone while figures change', async () => {
   }, { viewport: { width: 1200, height: 300 } });
   for (const name of names) cairn('image', 'rm', name);
 });
+
+test('the busiest image is named, and gets a limit', async () => {
+  cairn('image', 'create', 'vms/busy', '--size', '8MiB');
+  const load = spawn(CAIRN, ['bench', 'image', 'vms/busy', '--workload', 'randwrite', '--depth', '1', '--duration', '10min'], { stdio: 'ignore' });
+  try {
+    await visit('/storage', async (page) => {
+      await change(page, 'Limits vms', { 'Bytes per second': '500MiB' });
+      await page.getByRole('table', { name: 'Busiest images' }).getByRole('link', { name: 'vms/busy' }).click();
+      await change(page, 'Limits', { 'Write IOPS': '50' });
+      await page.getByText('Write IOPS: 50, Bytes per second: 500 MiB (from its pool)').waitFor();
+      await page.getByRole('heading', { name: 'Latency, p99' }).waitFor();
+      await page.goto('/activity?tab=log');
+      await page.getByRole('table', { name: 'Cluster log' }).getByRole('cell', { name: /^osd\.0 / }).first().waitFor();
+    });
+  } finally {
+    load.kill();
+    await once(load, 'exit');
+  }
+  cairn('pool', 'limit', 'vms', '--clear');
+  cairn('image', 'rm', 'vms/busy');
+});

@@ -79,15 +79,29 @@ test('an admin lets somebody in, who sees only what their role says', async () =
   }
 });
 
-test('a hypervisor gets another pool', async () => {
+test('a hypervisor gets a key and another pool, and loses them', async () => {
   for (const pool of ['open', 'closed']) cairn('pool', 'create', pool, '--size', '1');
-  const dir = dirname(process.env.CAIRN_CONF ?? '');
-  cairn('auth', 'create', 'hv', '--kind', 'hypervisor', '--pool', 'open', '--dir', dir, '--out', join(dir, '../hv'));
+  const dir = join(dirname(process.env.CAIRN_CONF ?? ''), '../hv');
   await visit('/users', async (page) => {
+    await page.getByRole('button', { name: 'Create a key' }).click();
+    await answer(page, { Name: 'hv', 'Read and write': 'open' });
+    const dialog = page.getByRole('dialog', { name: 'Files of client.hv' });
+    await dialog.waitFor();
+    for (const link of await dialog.getByRole('link').all()) {
+      const [file] = await Promise.all([page.waitForEvent('download'), link.click()]);
+      await file.saveAs(join(dir, file.suggestedFilename()));
+    }
+    await dialog.getByRole('button', { name: 'Close' }).click();
+    const list = (/** @type {string} */ pool) => cairn('--conf', join(dir, 'cairn.toml'), 'image', 'ls', pool);
+    list('open');
+    assert.throws(() => list('closed'));
+
     await change(page, 'Change pools client.hv', { 'Only read': 'closed/a' });
     await row(page, 'client.hv').getByRole('cell', { name: 'closed/a' }).waitFor();
+    assert.deepEqual(json('auth', 'ls').find((/** @type {any} */ { name }) => name === 'client.hv').pools, { open: 'write', 'closed/a': 'read' });
+    await change(page, 'Revoke client.hv', { 'Type client.hv': 'client.hv' });
+    await row(page, 'client.hv').waitFor({ state: 'detached' });
+    assert.throws(() => list('open'));
   });
-  assert.deepEqual(json('auth', 'ls').find((/** @type {any} */ { name }) => name === 'client.hv').pools, { open: 'write', 'closed/a': 'read' });
-  cairn('auth', 'revoke', 'hv');
   for (const pool of ['open', 'closed']) cairn('pool', 'rm', pool, '--confirm', pool);
 });

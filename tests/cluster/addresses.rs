@@ -55,6 +55,10 @@ fn a_machine_with_two_addresses_is_reached_at_the_other_one() {
         first.wait_for("all is well again", |status| {
             is_clean(status) && status["health"]["checks"]["NODE_ADDRESS_UNREACHABLE"].is_null()
         });
+        first.log_tells(&[
+            &format!("n3 does not answer at {address}"),
+            "NODE_ADDRESS_UNREACHABLE is resolved",
+        ]);
     }
     load.stop().blocks.verify(&served.socket);
 }

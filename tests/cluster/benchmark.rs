@@ -26,8 +26,12 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
     for row in &rows {
         assert!(number(&row["ops"]) > 0.0 && number(&row["osds_cpu_us"]) > 0.0, "{row}");
         assert!(number(&row["latency"]["p99_us"]) >= number(&row["latency"]["p50_us"]), "{row}");
-        assert!(number(&row["hardware"]["ops_per_s"]) > 0.0, "{row}");
+        assert!(
+            row["hardware"].is_null() || number(&row["hardware"]["ops_per_s"]) >= number(&row["ops_per_s"]),
+            "{row}"
+        );
     }
+    assert!(rows.iter().any(|row| !row["hardware"].is_null()), "{report}");
     // The benchmark's own writes to the object map are not those of other clients.
     assert!(!list("notes").iter().any(|note| note.to_string().contains("other clients")), "{report}");
     // The network is measured from here to each OSD, and from each OSD to the next.
@@ -64,4 +68,43 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
         assert_eq!(stopped.wait().unwrap().code(), Some(1), "{signal:?}");
         assert_eq!(images(), 0);
     }
+}
+
+#[test]
+fn a_report_measures_in_its_own_pools_and_spares_the_data_of_others() {
+    let cluster = Cluster::up("2GiB");
+    cluster.ok(&["osd", "create", "--size", "1GiB", "--class", "archive"]);
+    cluster.ok(&["pool", "rm", "vms", "--confirm", "vms"]);
+    let class = cluster.json(&["osd", "ls"])["osds"][0]["class"].as_str().unwrap().to_owned();
+    cluster.ok(&["pool", "create", "vms", "--class", &class]);
+    cluster.ok(&["image", "create", "vms/disk", "--size", "256MiB"]);
+    cluster.ok(&["bench", "image", "vms/disk", "--workload", "randwrite", "--ops", "256"]);
+    cluster.ok(&["config", "set", "recovery_priority", "clients"]);
+    cluster.wait_until_clean(SOON);
+    let pools = || cluster.json(&["pool", "ls"]).as_array().unwrap().len();
+    let run = [&RUN[..], &["--duration", "8s", "--report", "run.html"]].concat();
+
+    let mut stopped = cluster.command(&run).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    soon("it measures the cost of replicas", || pools() == 3);
+    kill_process(Pid::from_child(&stopped), Signal::INT).unwrap();
+    assert_eq!(stopped.wait().unwrap().code(), Some(1));
+    assert_eq!(pools(), 1);
+    std::fs::rename(cluster.path("run.html"), cluster.path("stopped.html")).expect("its results are kept");
+
+    let report = cluster.json(&[&run[..], &["--compare", "stopped.html"]].concat());
+    let saved: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(cluster.path("run.json")).unwrap()).unwrap();
+    assert_eq!(saved["depths"].as_array().unwrap().len(), 16);
+    let kinds: Vec<_> =
+        report["redundancy"].as_array().unwrap().iter().map(|it| it["name"].clone()).collect();
+    assert_eq!(kinds, ["1 replica", "2 replicas", "3 replicas", "code 2+1"]);
+    assert_eq!((&report["pool"]["osds"], report["timelines"].as_array().unwrap().len()), (&3.into(), 4));
+    assert!(report["notes"].to_string().contains("has data of other pools"), "{}", report["notes"]);
+    assert!(!cluster.ok(&["log", "--since", "1d"]).contains(" is down "));
+    let page = std::fs::read_to_string(cluster.path("run.html")).unwrap();
+    for impossible in ["NaN", " inf", "src=", "href="] {
+        assert!(!page.contains(impossible), "{impossible}");
+    }
+    assert_eq!(pools(), 1);
+    assert!(cluster.ok(&["config", "get", "recovery_priority"]).contains("clients"));
 }

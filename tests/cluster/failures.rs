@@ -66,6 +66,12 @@ impl Scene {
         report_time(&format!("{act} {name}: no answer"), out);
         report_time(&format!("{undo} {name}: until all is clean"), back);
         report_time(&format!("{undo} {name}: no answer"), again);
+        let (went, came) = match name.split_once('.').unwrap().0 {
+            "mon" => (" is out of the quorum: ", format!("{name} is no longer missing")),
+            "mgr" => (" is silent or cut off", String::new()),
+            _ => (" is down (", format!("{name} is up")),
+        };
+        self.cluster.log_tells(&[&format!("{name}{went}"), &came]);
         assert!(copied <= CHANGED_OBJECTS_MAX, "{copied} objects were copied");
     }
 

@@ -37,6 +37,7 @@ fn a_killed_gateway_is_fenced_and_replaced() {
     let mut next = Served::start(&cluster, "vms/a");
     report_time("until a gateway has the lock of a killed one", begun.elapsed());
     assert!(next.stop().success());
+    cluster.log_tells(&["is fenced: ", "takes its lock"]);
 
     // Only the dead gateway is fenced. Operators can see and remove the entry.
     let list = || cluster.json(&["osd", "blocklist", "ls"])["blocklist"].as_array().unwrap().clone();

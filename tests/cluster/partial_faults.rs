@@ -51,9 +51,10 @@ fn serves_on(hosts: &Hosts, what: &str, fault: impl Fn(&Host, &Host, &Host) -> O
     load.wait_for_answers(500, SOON);
     load.longest_wait();
 
-    if let Some(words) = fault(first, second, client) {
-        let status = client
-            .wait_for(&words, |status| says(status, "NETWORK_FAULT", &words) && status["osd"]["up"] == 2);
+    let words = fault(first, second, client);
+    if let Some(words) = &words {
+        let status =
+            client.wait_for(words, |status| says(status, "NETWORK_FAULT", words) && status["osd"]["up"] == 2);
         assert!(!says(&status, "NETWORK_FAULT", &client.name), "{}", status["health"]);
         for code in ["OSD_DOWN", "OSD_HOST_DOWN", "NODE_DOWN", "SLOW_OPS"] {
             assert!(check(&status, code).is_null(), "{}", status["health"]);
@@ -68,6 +69,9 @@ fn serves_on(hosts: &Hosts, what: &str, fault: impl Fn(&Host, &Host, &Host) -> O
     report_time(&format!("longest wait after {what}"), load.longest_wait());
     all.iter().for_each(Host::repair_network);
     client.wait_for("the cluster heals by itself", is_healthy);
+    if let Some(words) = &words {
+        client.log_tells(&[" is down (", words, "is kept down", " is up (", "the cluster is now HEALTH_OK"]);
+    }
     load.stop().blocks.verify(&served.socket);
 }
 

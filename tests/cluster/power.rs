@@ -78,6 +78,7 @@ fn health_tells_when_no_osd_is_left_to_report_the_others() {
     let status = cluster
         .wait_for("health names them", SOON, |status| status["health"]["checks"]["OSD_SILENT"]["count"] == 3);
     report_time("until health tells that all OSDs are killed", begun.elapsed());
+    cluster.log_tells(&["flags: nodown", "OSD_SILENT: "]);
     assert_eq!(status["osd"]["up"], 3, "the flag stands in for OSDs that end at the same moment");
 }
 

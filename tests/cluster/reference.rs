@@ -22,6 +22,7 @@ const COMMANDS: &str = "
     osd ls
     osd tree
     osd df
+    osd slow-ops
     df
     balancer off
     balancer status
@@ -105,6 +106,10 @@ const COMMANDS: &str = "
     image snap create vms/disk@sunday vms/clone@sunday
     image snap rm vms/clone@sunday
     image du vms/disk
+    image limit vms/disk --iops 100000
+    pool limit vms --iops 100000
+    pool limit vms --clear
+    image top --by pool
     image import disk.raw vms/data
     image snap create vms/data@one
     image diff vms/data
@@ -400,6 +405,14 @@ fn every_command_of_the_reference_runs_and_prints_what_it_says() {
             cairn_conf::running(&file).unwrap().unwrap().signal(rustix::process::Signal::ABORT).unwrap();
             soon("the crash is reported", || cluster.json(&words)[0]["daemon"] == "mgr.one");
             cluster.json(&words)
+        } else if line.starts_with("image top") {
+            let mut top = Value::Null;
+            soon("a load is counted", || {
+                cluster.ok(&["bench", "image", "vms/disk", "--workload", "write", "--ops", "1", "--force"]);
+                top = cluster.json(&words);
+                top[0].is_object()
+            });
+            top
         } else if line.contains("safe-to-stop") {
             // The exit code is the answer, too.
             serde_json::from_slice(&cluster.run(&[&words[..], &["--format", "json"]].concat()).stdout)

@@ -29,6 +29,7 @@ fn health_names_the_command_that_lets_waiting_io_go_on() {
         let begun = Instant::now();
         soon("health names a command", || !named(&cluster).is_empty());
         report_time("until health says why I/O waits", begun.elapsed());
+        cluster.log_tells(&[if stops.len() == 1 { "flags: pause" } else { "osd.2 is down (" }, "health: "]);
         let mut waits = cluster.command(&put).spawn().unwrap();
         std::thread::sleep(Duration::from_secs(1));
         assert!(waits.try_wait().unwrap().is_none(), "{stops:?} stop no I/O");

@@ -111,6 +111,8 @@ impl Failover<'_> {
         let runs = why.as_array().unwrap().iter().rfind(|step| step["what"] == "it runs").unwrap();
         let took = Duration::from_millis(runs["time_ms"].as_u64().unwrap() - lost_ms);
         report_time("from the loss of a machine until its VM runs elsewhere", took);
+        let moved = format!("web: it runs on {}", vm["node"].as_str().unwrap());
+        other.log_tells(&["it has not renewed its lease", "is fenced: VM web may still run on", &moved]);
         let written = written.max(last(lines));
         let host = self.host(vm["node"].as_str().unwrap());
         let lines = console(host, "web");

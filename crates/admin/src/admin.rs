@@ -230,6 +230,14 @@ impl Admin {
         }
     }
 
+    /// The directory of the configuration with which this process runs, whoever asks.
+    pub(crate) fn own_layout(&self) -> anyhow::Result<Layout> {
+        match &self.asker {
+            Asker::Remote(_, Some(conf)) => Ok(Layout::new(conf.canonicalize()?.with_file_name(""))),
+            _ => self.layout(),
+        }
+    }
+
     /// The directory of the cluster, if it is one of `cairn up` on this machine. No agent manages its OSDs.
     pub(crate) fn layout_of_up(&self) -> Option<Layout> {
         let (Asker::Local(conf) | Asker::Remote(_, Some(conf))) = &self.asker else { return None };

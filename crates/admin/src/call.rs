@@ -57,7 +57,8 @@ impl<A: Action> Call<A> {
     }
 }
 
-fn refusal(error: &clap::Error) -> Refused {
+/// The reason in an error of the parser, without its advice on usage.
+pub fn refusal(error: &clap::Error) -> Refused {
     let text = error.to_string();
     let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
     Refused::Invalid(first.lines().map(str::trim).collect::<Vec<_>>().join(" "))

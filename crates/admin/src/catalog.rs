@@ -2,8 +2,8 @@
 
 use crate::actions::{
     auth, backup, backup_job, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config,
-    crash, crush, encryption, firewall, image, loss, mirror, mon, network, node, node_check, notify, osd,
-    osd_disk, peer, pg, pool, power, rule, schedule, snap, transfer, trash, unfound, upgrade, user,
+    crash, crush, encryption, firewall, image, limits, loss, mirror, mon, network, node, node_check, notify,
+    osd, osd_disk, peer, pg, pool, power, rule, schedule, snap, transfer, trash, unfound, upgrade, user,
 };
 use crate::call::{parser, schema};
 use crate::vm::actions as vm;
@@ -94,6 +94,7 @@ pub static ALL: &[Entry] = entries! {
     encryption: Protect, Unprotect, Convert;
     firewall: Add, Remove;
     image: Create, Resize, Remove, Rename;
+    limits: OfImage, OfPool;
     mirror: Promote, Demote;
     mon: Add, Remove;
     network: CreateBond, CreateVlan, Set, Remove, MigrationNetwork;

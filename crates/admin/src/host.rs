@@ -1,4 +1,4 @@
-//! Questions to a machine itself, which its mgr answers: logs, previews and shells.
+//! Questions to a machine itself, which its mgr answers: logs, previews, shells, its part of a report and of a benchmark.
 //!
 //! The request is JSON. The answer is one line of JSON, `{"Ok": …}` or `{"Err": "why"}`. The bytes of a shell follow it.
 
@@ -30,7 +30,30 @@ pub enum HostRequest {
     Preview(NetworkEdit),
     /// A login shell for a user of the web UI, on a terminal of this size.
     Shell { node: HostName, user: String, rows: u16, columns: u16 },
+    /// The answer is [`Files`].
+    Report,
+    /// The answer is a `Summary`.
+    Load(RemoteLoad),
 }
+
+/// The application of the pools that `cairn bench cluster` creates for itself.
+pub const BENCH_APPLICATION: &str = "cairn-bench";
+
+/// A load on objects of 4 MiB in such a pool.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RemoteLoad {
+    pub pool: String,
+    pub prefix: String,
+    pub objects: u64,
+    pub work: cairn_client::bench::Work,
+    pub block_len: u64,
+    pub depth: u16,
+    /// Without it, the load ends after one pass over the objects.
+    pub duration_ms: Option<u64>,
+}
+
+/// Texts by their relative paths.
+pub type Files = std::collections::BTreeMap<String, String>;
 
 /// The end of a machine's log.
 #[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
@@ -57,12 +80,23 @@ pub async fn ask<T: DeserializeOwned>(
     if !mon.nodes().await?.nodes.contains_key(node) {
         return Err(missing(format!("there is no machine {node}: `cairn node ls` lists them")));
     }
+    answer(node.as_str(), mon.host_service(node, serde_json::to_vec(request)?.into()).await?).await
+}
+
+/// Asks the mgr at an address for the part of a report that its machine has. This needs no monitor.
+pub async fn report(mon: &MonClient, mgr: &str, addr: cairn_types::SocketAddrs) -> anyhow::Result<Files> {
+    let opened = mon.host_service_at(mgr, addr, serde_json::to_vec(&HostRequest::Report)?.into()).await;
+    Ok(answer(mgr, opened).await?.0)
+}
+
+async fn answer<T: DeserializeOwned>(
+    node: &str,
+    opened: Result<UnixStream, String>,
+) -> anyhow::Result<(T, BufReader<UnixStream>)> {
     let silent = |why: &str| {
         Refused::Later(format!("cannot ask {node}: {why}; `cairn node ls` shows whether it is on"))
     };
-    let stream =
-        mon.host_service(node, serde_json::to_vec(request)?.into()).await?.map_err(|why| silent(&why))?;
-    let (mut stream, mut line) = (BufReader::new(stream), Vec::new());
+    let (mut stream, mut line) = (BufReader::new(opened.map_err(|why| silent(&why))?), Vec::new());
     let read =
         tokio::time::timeout(ANSWER_TIMEOUT, (&mut stream).take(ANSWER_LEN_MAX).read_until(b'\n', &mut line))
             .await;

@@ -28,6 +28,9 @@ pub struct Problem {
     title: String,
     /// Status of the answer.
     status: u16,
+    /// The kind of failure, for programs: `invalid`, `not_found`, `exists`, `in_use`, `forbidden`, `no_space`,
+    /// `unavailable`, `timeout`, `fault`, or else `failed`.
+    code: &'static str,
     /// What failed, on what, and what to do.
     detail: String,
     /// A command that `detail` names, to copy.
@@ -49,11 +52,37 @@ impl Problem {
         Problem {
             title: status.canonical_reason().unwrap_or("Unknown").to_owned(),
             status: status.as_u16(),
+            code: match status.as_u16() {
+                400 | 422 => "invalid",
+                401 | 403 => "forbidden",
+                404 => "not_found",
+                502 => "fault",
+                503 => "unavailable",
+                504 => "timeout",
+                507 => "no_space",
+                _ => "failed",
+            },
             next_step: quoted.find(|text| text.starts_with("cairn ")).map(str::to_owned),
             detail,
             fault: None,
             warnings: None,
         }
+    }
+
+    /// Tells conflicts apart.
+    fn with_cause(self, cause: ErrorCode) -> Problem {
+        let code = match cause {
+            _ if self.status != StatusCode::CONFLICT => self.code,
+            ErrorCode::EXIST => "exists",
+            ErrorCode::BUSY => "in_use",
+            _ => self.code,
+        };
+        Problem { code, ..self }
+    }
+
+    /// What a command prints with `--format json`.
+    pub fn of_command(&self) -> serde_json::Value {
+        serde_json::json!({ "error": { "code": self.code, "message": self.detail, "next_step": self.next_step } })
     }
 
     pub(crate) fn with_warnings(self, warnings: Vec<String>) -> Problem {
@@ -72,6 +101,9 @@ impl From<Refused> for Problem {
         let status = match refused {
             Refused::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
             Refused::Missing(_) => StatusCode::NOT_FOUND,
+            Refused::Exists(why) => {
+                return Problem::new(StatusCode::CONFLICT, why).with_cause(ErrorCode::EXIST);
+            }
             Refused::Forbidden(_) => StatusCode::FORBIDDEN,
             Refused::Later(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -90,10 +122,11 @@ impl From<anyhow::Error> for Problem {
             .or_else(|error| error.downcast::<ClientError>().map(Problem::from))
             .or_else(|error| error.downcast::<OpError>().map(Problem::from))
             .or_else(|error| error.downcast::<ImageError>().map(Problem::from));
-        let status = cause.ok().and_then(|cause| StatusCode::from_u16(cause.status).ok());
-        Problem {
-            fault: (is_fault && status.is_none()).then_some(true),
-            ..Problem::new(status.unwrap_or(StatusCode::CONFLICT), detail)
+        let conflict = Problem::new(StatusCode::CONFLICT, detail);
+        match cause {
+            Ok(cause) => Problem { detail: conflict.detail, next_step: conflict.next_step, ..cause },
+            Err(_) if is_fault => Problem { code: "fault", fault: Some(true), ..conflict },
+            Err(_) => conflict,
         }
     }
 }
@@ -114,6 +147,8 @@ impl From<OpError> for Problem {
         let status = match error {
             OpError::Monitors(error) => return error.into(),
             OpError::Code { code: ErrorCode::NOSPC, .. } => StatusCode::INSUFFICIENT_STORAGE,
+            OpError::Code { code: ErrorCode::NOENT, .. } => StatusCode::NOT_FOUND,
+            OpError::Code { code: ErrorCode::PERM, .. } | OpError::Revoked => StatusCode::FORBIDDEN,
             OpError::Invalid { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             OpError::NoPool { .. } => StatusCode::NOT_FOUND,
             OpError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
@@ -135,7 +170,7 @@ impl From<ImageError> for Problem {
             ImageError::Malformed { .. } => StatusCode::BAD_GATEWAY,
             _ => StatusCode::CONFLICT,
         };
-        Problem::new(status, error.to_string())
+        Problem::new(status, error.to_string()).with_cause(error.code())
     }
 }
 
@@ -156,7 +191,7 @@ impl From<CallError> for Problem {
             }
             CallError::TurnedAway { .. } | CallError::Unexpected { .. } => StatusCode::BAD_GATEWAY,
         };
-        Problem::new(status, error.to_string())
+        Problem::new(status, error.to_string()).with_cause(error.code())
     }
 }
 

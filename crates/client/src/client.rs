@@ -424,6 +424,10 @@ impl ObjectIo for Pool {
         self.client.map().is_some_and(|map| map.ceph_since.is_none() && map.levels.cluster >= GAPS_LEVEL)
     }
 
+    fn obeys_limits(&self) -> bool {
+        true
+    }
+
     fn osds_up(&self) -> usize {
         self.client.map().map_or(1, |map| map.osds.values().filter(|osd| osd.up).count())
     }

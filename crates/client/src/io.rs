@@ -195,6 +195,11 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether images obey their `rbd_qos_*` settings. That takes requests and timers of its own.
+    fn obeys_limits(&self) -> bool {
+        false
+    }
+
     /// Number of OSDs that are up.
     fn osds_up(&self) -> usize {
         1

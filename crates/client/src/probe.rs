@@ -5,8 +5,8 @@ use crate::error::ClientError;
 use cairn_net::{
     Config, ConnectError, Connection, Delivery, Endpoint, Expect, Receive, SendError, SpeedError,
 };
-use cairn_types::{EntityName, OsdId, SocketAddrs};
-use cairn_wire::probe::{DiskSpeed, LinkSpeed, OsdUsage, PROBE_MS_MAX, Probe, ProbeReply};
+use cairn_types::{EntityName, OsdId, SocketAddrs, Timestamp};
+use cairn_wire::probe::{DiskSpeed, LinkSpeed, OsdUsage, PROBE_MS_MAX, Probe, ProbeReply, SlowOp};
 use cairn_wire::{Frame, GoodbyeReason, Lane, LaneSet, Message, Payload};
 use std::time::Duration;
 use thiserror::Error;
@@ -110,6 +110,17 @@ impl OsdProbe {
     pub async fn usage(&mut self) -> Result<OsdUsage, ProbeError> {
         match self.ask(Probe::Usage, Duration::ZERO).await? {
             ProbeReply::Usage(usage) => Ok(usage),
+            _ => Err(ProbeError::Closed { osd: self.osd }),
+        }
+    }
+
+    /// Returns the slowest operations that have arrived at the OSD since a time. That needs level 4.
+    ///
+    /// # Errors
+    /// If the OSD refuses or does not reply.
+    pub async fn slow_ops(&mut self, since: Timestamp) -> Result<Vec<SlowOp>, ProbeError> {
+        match self.ask(Probe::SlowOps(since), Duration::ZERO).await? {
+            ProbeReply::SlowOps(ops) => Ok(ops.into_vec()),
             _ => Err(ProbeError::Closed { osd: self.osd }),
         }
     }

@@ -9,6 +9,9 @@ pub enum Refused {
     /// It names something that does not exist.
     #[error("{0}")]
     Missing(String),
+    /// It would create something that exists.
+    #[error("{0}")]
+    Exists(String),
     /// The caller lacks a right.
     #[error("{0}")]
     Forbidden(String),
@@ -36,6 +39,10 @@ pub fn invalid(why: impl ToString) -> anyhow::Error {
 
 pub fn missing(why: String) -> anyhow::Error {
     Refused::Missing(why).into()
+}
+
+pub fn exists(why: String) -> anyhow::Error {
+    Refused::Exists(why).into()
 }
 
 /// An error with its causes. Many of our errors include their cause in the message; it is not repeated.

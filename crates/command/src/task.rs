@@ -118,7 +118,7 @@ async fn first_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
 /// Reads a task.
 pub async fn find(session: &Session, id: TaskId) -> anyhow::Result<Task> {
     let task = session.mon.tasks(Some(id)).await?.pop();
-    task.map(|(_, task)| task).ok_or_else(|| anyhow::anyhow!("there is no task {id}"))
+    task.map(|(_, task)| task).ok_or_else(|| crate::error::missing(format!("there is no task {id}")))
 }
 
 /// How far a running task is, for the end of a line. Empty if that is not known.

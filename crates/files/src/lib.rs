@@ -3,6 +3,7 @@
 //! Users' files: disk images in other formats, archives, downloads and texts.
 
 mod archive;
+pub mod bundle;
 mod channel;
 mod container;
 pub mod cpio;

@@ -4,7 +4,7 @@ use crate::consoles::{Consoles, Sockets, Wanted};
 use crate::core::{Effect, Event, Mgr, Overview, Planned};
 use crate::metrics;
 use crate::recorder::{self, Question};
-use crate::{exporter, http, notices};
+use crate::{ImageCall, exporter, http, notices};
 use cairn_core::Core;
 use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANSWER, Reading, Request};
 use cairn_mon_client::console::send;
@@ -12,7 +12,8 @@ use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::clock::Alarm;
 use cairn_net::{BindError, Config, Connection, Delivery, Endpoint, Identity, Incoming, Listen, Receive};
 use cairn_types::{
-    EntityAddr, EntityKind, EntityName, Epoch, KeyHash, OsdId, OsdMap, OsdMapIncremental, OsdReport, Rights,
+    ClusterLoad, EntityAddr, EntityKind, EntityName, Epoch, ImageKey, KeyHash, OsdId, OsdMap,
+    OsdMapIncremental, OsdReport, Rights,
 };
 use cairn_wire::console::ConsoleReply;
 use cairn_wire::handshake::RefusalCode;
@@ -99,13 +100,13 @@ pub enum MgrError {
 
 /// Runs a mgr until `stop` completes. Needs a single-threaded runtime.
 pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<(), MgrError> {
-    run_with_trash(options, mpsc::channel(1).0, stop).await
+    run_with_images(options, mpsc::channel(1).0, stop).await
 }
 
-/// As [`run`], but hands the commands of Ceph's clients about the trash to `calls` instead of refusing them.
-pub async fn run_with_trash(
+/// As [`run`], but hands what needs access to images to `calls` instead of doing without.
+pub async fn run_with_images(
     options: MgrOptions,
-    calls: mpsc::Sender<crate::TrashCall>,
+    calls: mpsc::Sender<ImageCall>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), MgrError> {
     let (name, fsid) = (options.identity.name().clone(), options.identity.fsid());
@@ -138,9 +139,18 @@ pub async fn run_with_trash(
     let (newest, watched) = watch::channel(None);
     let notices = tokio::spawn(notices::run(monitors.clone(), name.id().to_owned(), watched));
     let (questions, asked) = mpsc::channel(QUESTIONS);
+    let (maps, newest_maps) = watch::channel(None);
+    quorum.spawn(crate::known::keep(options.figures.clone(), newest_maps));
     let recorder = tokio::spawn(recorder::run(monitors.clone(), options.figures, asked));
     let (ceph_since, mut ceph) = (watch::Sender::new(None), JoinSet::new());
-    ceph.spawn(crate::ceph::run(endpoint.clone(), monitors.clone(), ceph_since.subscribe(), calls));
+    let load = watch::Sender::new(None);
+    ceph.spawn(crate::ceph::run(
+        endpoint.clone(),
+        monitors.clone(),
+        ceph_since.subscribe(),
+        load.subscribe(),
+        calls.clone(),
+    ));
     let read_report = options.read_report;
     let (osds, consoles) = (BTreeMap::new(), Consoles::new(options.consoles));
     let driver = Driver {
@@ -153,6 +163,10 @@ pub async fn run_with_trash(
         questions,
         consoles,
         rounds: JoinSet::new(),
+        load,
+        maps,
+        calls,
+        lookups: JoinSet::new(),
     };
     driver.run(&endpoint, news, page, stop).await;
     notices.abort();
@@ -188,6 +202,11 @@ struct Driver {
     consoles: Consoles,
     /// The running round of the balancer.
     rounds: JoinSet<Planned>,
+    load: watch::Sender<Option<(OsdMap, ClusterLoad)>>,
+    maps: watch::Sender<Option<(cairn_types::MgrMap, OsdMap)>>,
+    calls: mpsc::Sender<ImageCall>,
+    /// Lookups of the names of images.
+    lookups: JoinSet<Option<Vec<(ImageKey, String)>>>,
 }
 
 impl Driver {
@@ -263,6 +282,9 @@ impl Driver {
                     Ok(planned) => self.handle(Event::Planned(Box::new(planned)), &answer),
                     Err(error) => std::panic::resume_unwind(error.into_panic()),
                 },
+                Some(found) = self.lookups.join_next() => {
+                    self.handle(Event::ImageNames(found.ok().flatten().unwrap_or_default()), &answer);
+                }
                 Some(overview) = answers.recv() => self.handle(Event::Overview(overview), &answer),
                 Some(page) = pages.recv() => {
                     let page: tokio::sync::oneshot::Sender<String> = page;
@@ -355,7 +377,11 @@ impl Driver {
 
     fn handle(&mut self, event: Event, answer: &mpsc::Sender<Arc<Overview>>) {
         let mut effects = Vec::new();
+        let is_map = matches!(event, Event::MgrMap(_) | Event::OsdMaps { .. });
         self.mgr.handle(cairn_net::clock::now(), event, &mut effects);
+        if is_map {
+            self.maps.send_replace(self.mgr.osd_map().map(|map| (self.mgr.mgr_map().clone(), map.clone())));
+        }
         self.newest.send_replace(self.mgr.overview().cloned());
         self.ceph_since.send_replace(self.mgr.osd_map().and_then(|map| map.ceph_since));
         for effect in effects {
@@ -364,12 +390,21 @@ impl Driver {
                     .monitors
                     .tell(DaemonNews::MgrBeacon { name: self.mgr.name().to_owned(), addr: self.mgr.addr() }),
                 Effect::Digest(digest) => {
+                    self.load.send_replace(self.mgr.osd_map().map(|map| (map.clone(), digest.load.clone())));
                     let mgr = self.mgr.name().to_owned();
                     self.monitors.tell(DaemonNews::Digest { mgr, digest });
                 }
                 Effect::AskOverview => self.ask_overview(answer),
                 Effect::Request(request) => self.request(request),
                 Effect::Plan(round) => drop(self.rounds.spawn_blocking(|| round.run())),
+                Effect::NameImages(images) => {
+                    let (calls, (reply, names)) = (self.calls.clone(), tokio::sync::oneshot::channel());
+                    let lookup = async move {
+                        calls.send(ImageCall::Names(images, reply)).await.ok()?;
+                        names.await.ok()
+                    };
+                    self.lookups.spawn(async { timeout(QUERY_TIMEOUT, lookup).await.ok()? });
+                }
                 Effect::AskOsdMap => self.subscribe(Epoch(0)),
                 Effect::Rejected(why) => tracing::debug!(%why, "report rejected"),
             }

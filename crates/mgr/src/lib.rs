@@ -13,11 +13,13 @@
 //! | when the balancer and the autoscaler run; without I/O | `core::balancing` |
 //! | what is told by mail and webhook, and when; without I/O | `core::notices` |
 //! | when images get scheduled snapshots, and which of them stay; without I/O | `core::schedules` |
+//! | load by pool, image and client; without I/O | `core::load`, `core::rbd_perf` |
 //! | figures over time; without I/O | `core::figures` |
 //! | names and formats of the metrics, a dashboard and alert rules; without I/O | `metrics` |
 //! | sending of notices | `notices` |
 //! | recording of figures, and answers to who asks for them | `recorder` |
 //! | consoles of this machine's VMs, for who may use them | `consoles` |
+//! | the last maps, for a report without monitors | `known` |
 //! | sockets and clocks | `daemon` |
 //! | metrics over HTTP | `exporter`, `http` |
 
@@ -27,9 +29,10 @@ pub mod core;
 pub mod daemon;
 mod exporter;
 pub mod http;
+pub mod known;
 pub mod metrics;
 mod notices;
 mod recorder;
 
-pub use ceph::TrashCall;
+pub use ceph::{ImageCall, TrashCall};
 pub use consoles::Sockets;

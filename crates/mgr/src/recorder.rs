@@ -3,7 +3,7 @@
 //! Every mgr records, so that a standby has all of them when it takes over. It asks the monitors, as the statistics
 //! of the active mgr are there.
 
-use crate::core::figures::{Figures, STEP_S, Sample, load_samples, samples};
+use crate::core::figures::{Figures, STEP_S, Sample, io_samples, load_samples, samples};
 use cairn_mon_api::NodeStatus;
 use cairn_mon_client::{CallError, MonClient};
 use cairn_net::{Connection, Delivery};
@@ -29,7 +29,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two writes of the file. So much is lost if the machine loses its power.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
-/// The same for the larger file with the loads.
+/// The same for the larger files with the loads.
 const LOADS_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A question, and where its answer goes.
@@ -40,6 +40,8 @@ pub(crate) async fn run(monitors: MonClient, file: Option<PathBuf>, mut question
     let loads_file = file.as_ref().map(|file| file.with_file_name("loads"));
     let mut figures = load(file.as_deref(), Figures::default);
     let mut loads = load(loads_file.as_deref(), Figures::for_loads);
+    let io_file = file.as_ref().map(|file| file.with_file_name("io"));
+    let mut io = load(io_file.as_deref(), Figures::for_io);
     let (sender, mut news) = mpsc::channel(1);
     let sampler = tokio::spawn(sample(monitors.with_timeout(QUERY_TIMEOUT), sender));
     let mut saving = every(SAVE_INTERVAL);
@@ -48,24 +50,29 @@ pub(crate) async fn run(monitors: MonClient, file: Option<PathBuf>, mut question
     saving_loads.tick().await;
     loop {
         tokio::select! {
-            Some([samples, load_samples]) = news.recv() => {
+            Some([samples, load_samples, io_samples]) = news.recv() => {
                 figures.record(cairn_net::clock::now().wall, samples);
                 loads.record(cairn_net::clock::now().wall, load_samples);
+                io.record(cairn_net::clock::now().wall, io_samples);
             }
             question = questions.recv() => match question {
                 // Whoever asked may have gone.
                 Some((request, answer)) => {
-                    drop(answer.send(reply(&figures, &loads, &request, cairn_net::clock::now().wall)));
+                    drop(answer.send(reply(&figures, [&loads, &io], &request, cairn_net::clock::now().wall)));
                 }
                 None => break,
             },
             _ = saving.tick() => save(&figures, file.as_deref()).await,
-            _ = saving_loads.tick() => save(&loads, loads_file.as_deref()).await,
+            _ = saving_loads.tick() => {
+                save(&loads, loads_file.as_deref()).await;
+                save(&io, io_file.as_deref()).await;
+            }
         }
     }
     sampler.abort();
     save(&figures, file.as_deref()).await;
     save(&loads, loads_file.as_deref()).await;
+    save(&io, io_file.as_deref()).await;
 }
 
 /// Answers one question.
@@ -92,7 +99,7 @@ fn every(period: Duration) -> Interval {
     ticks
 }
 
-async fn sample(monitors: MonClient, sender: mpsc::Sender<[Vec<Sample>; 2]>) {
+async fn sample(monitors: MonClient, sender: mpsc::Sender<[Vec<Sample>; 3]>) {
     let mut nodes = Vec::new();
     let (mut ticks, mut step, mut pools) = (every(STEP), 0, BTreeMap::new());
     loop {
@@ -115,7 +122,7 @@ async fn look(
     is_report: bool,
     pools: &mut BTreeMap<PoolId, String>,
     nodes: &mut Vec<NodeStatus>,
-) -> Result<[Vec<Sample>; 2], CallError> {
+) -> Result<[Vec<Sample>; 3], CallError> {
     let is_new = |digest: &Digest| cairn_net::clock::now().wall.since_ms(digest.made) < DIGEST_AGE_MS_MAX;
     let digest = monitors.digest().await?.filter(is_new);
     if is_report {
@@ -124,12 +131,13 @@ async fn look(
         *pools = map.pools.iter().map(|(id, pool)| (*id, pool.name.clone())).collect();
     }
     // Reports count in each step, so that no interval is left without a sample.
-    Ok([samples(digest.as_ref(), pools, nodes), load_samples(nodes)])
+    let io = digest.as_ref().map(|digest| io_samples(digest, pools)).unwrap_or_default();
+    Ok([samples(digest.as_ref(), pools, nodes), load_samples(nodes), io])
 }
 
 fn reply(
     figures: &Figures,
-    loads: &Figures,
+    loads: [&Figures; 2],
     FiguresRequest { of, last }: &FiguresRequest,
     now: Timestamp,
 ) -> FiguresReply {
@@ -137,7 +145,8 @@ fn reply(
     let Some(period) = figures.of(of, last, now) else {
         return FiguresReply { parts, step_s: 0, end: now, series: Vec::new().into() };
     };
-    let loads = loads.of(of, last, now).into_iter().flat_map(|period| period.series);
+    let loads =
+        loads.into_iter().filter_map(|loads| loads.of(of, last, now)).flat_map(|period| period.series);
     let series = period.series.into_iter().chain(loads).map(|(what, points)| {
         let points: Vec<_> =
             points.iter().map(|point| FigurePoint { mean: point.mean, max: point.max }).collect();

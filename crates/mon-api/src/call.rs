@@ -170,6 +170,9 @@ pub enum Query {
     /// The secret keys of basic protection.
     #[serde(with = "UnitSince::<4>")]
     ClusterKeys,
+    /// Entries of the cluster log.
+    #[serde(with = "VariantSince::<4>")]
+    Log(crate::log::LogQuery),
 }
 
 /// The result of a query.
@@ -223,6 +226,9 @@ pub enum Reading {
     DeferredSnaps(Vec<(cairn_types::PoolId, cairn_types::SnapId)>),
     #[serde(with = "VariantSince::<4>")]
     ClusterKeys(Vec<crate::keys::ClusterKey>),
+    /// With their numbers, the oldest first.
+    #[serde(with = "VariantSince::<4>")]
+    Log(Vec<(u64, crate::log::Entry)>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

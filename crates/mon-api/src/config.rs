@@ -2,7 +2,7 @@
 //! one.
 
 use crate::timing;
-use cairn_types::{DAY_MS, EntityKind, EntityName, Ratio, SharedMap};
+use cairn_types::{Background, DAY_MS, EntityKind, EntityName, Hours, Ratio, RecoveryPriority, SharedMap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,6 +40,10 @@ pub enum OptionKind {
     },
     /// A fraction from 0 to 1, stored in millionths.
     Share,
+    /// One of these words, as its position.
+    Choice(&'static [&'static str]),
+    /// [`Hours`], as a hundred times the first plus the end.
+    Hours,
 }
 
 /// Definition of an option.
@@ -110,6 +114,18 @@ pub const OPTIONS: &[OptionSpec] = &[
         default: timing::HEARTBEAT_GRACE_MS,
         about: "a peer that is silent for this long is reported as failed",
     },
+    OptionSpec {
+        name: "recovery_priority",
+        kind: OptionKind::Choice(&RecoveryPriority::NAMES),
+        default: RecoveryPriority::Balanced as u64,
+        about: "who comes first during recovery: clients, balanced or recovery",
+    },
+    OptionSpec {
+        name: "scrub_hours_utc",
+        kind: OptionKind::Hours,
+        default: 0,
+        about: "the hours of each day in which periodic scrubs run, such as 22-6",
+    },
 ];
 
 /// All settings of the cluster.
@@ -144,6 +160,12 @@ impl Config {
         values
     }
 
+    /// The settings that OSDs get with their map.
+    pub fn background(&self) -> Background {
+        let recovery = RecoveryPriority::ALL[self.of_monitors("recovery_priority") as usize];
+        Background { recovery, scrub_hours: hours_of(self.of_monitors("scrub_hours_utc")) }
+    }
+
     /// Returns a fractional option of the monitors.
     pub fn share(&self, option: &'static str) -> Ratio {
         // The option's limits keep the value in range.
@@ -174,8 +196,36 @@ impl OptionSpec {
                 value.parse().ok().filter(|value| (min..=max).contains(value))
             }
             OptionKind::Share => parse_share(value),
+            OptionKind::Choice(words) => words.iter().position(|word| *word == value).map(|at| at as u64),
+            OptionKind::Hours => {
+                Hours::parse(value).map(|Hours { from, to }| 100 * u64::from(from) + u64::from(to))
+            }
         }
     }
+
+    /// The text that [`OptionSpec::parse`] reads as this value.
+    pub fn format(&self, value: u64) -> String {
+        match self.kind {
+            OptionKind::Integer { .. } => value.to_string(),
+            OptionKind::Share => (value as f64 / f64::from(Ratio::ONE.0)).to_string(),
+            OptionKind::Choice(words) => words.get(value as usize).copied().unwrap_or_default().to_owned(),
+            OptionKind::Hours => hours_of(value).to_string(),
+        }
+    }
+
+    /// Its valid values in words.
+    pub fn expected(&self) -> String {
+        match self.kind {
+            OptionKind::Integer { min, max } => format!("a whole number from {min} to {max}"),
+            OptionKind::Share => "a share from 0 to 1 such as 0.75".to_owned(),
+            OptionKind::Choice(words) => format!("one of {}", words.join(", ")),
+            OptionKind::Hours => "a span of hours in UTC such as 22-6, or 0-24".to_owned(),
+        }
+    }
+}
+
+fn hours_of(value: u64) -> Hours {
+    Hours { from: (value / 100) as u8, to: (value % 100) as u8 }
 }
 
 /// Parses a decimal fraction from 0 to 1 with at most six decimal places. Returns millionths.
@@ -214,12 +264,7 @@ mod tests {
     #[test]
     fn every_default_is_a_value_of_its_option() {
         for spec in OPTIONS {
-            match spec.kind {
-                OptionKind::Integer { min, max } => {
-                    assert!((min..=max).contains(&spec.default), "{}", spec.name)
-                }
-                OptionKind::Share => assert!(spec.default <= 1_000_000, "{}", spec.name),
-            }
+            assert_eq!(spec.parse(&spec.format(spec.default)), Some(spec.default), "{}", spec.name);
         }
         assert!(OPTIONS.is_sorted_by_key(|spec| spec.name));
     }

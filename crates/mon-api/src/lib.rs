@@ -22,6 +22,7 @@ mod keep;
 pub mod keys;
 pub mod limits;
 pub mod load;
+pub mod log;
 mod maps;
 pub mod message;
 mod mon;

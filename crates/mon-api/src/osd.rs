@@ -186,6 +186,24 @@ pub struct FailureReport {
     pub evidence: Evidence,
 }
 
+impl std::fmt::Display for Evidence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let seconds = |ms: &u64| *ms as f64 / 1e3;
+        match self {
+            Evidence::Silence { for_ms } => write!(f, "it has been silent for {:.1} s", seconds(for_ms)),
+            Evidence::Refused => f.write_str("its port refuses connections"),
+            Evidence::Alive => f.write_str("it answers"),
+            Evidence::Contradiction => f.write_str("it contradicts itself"),
+            Evidence::DiskHangs { for_ms } => {
+                write!(f, "its disk has not answered for {:.1} s", seconds(for_ms))
+            }
+            Evidence::Unanswered { for_ms } => {
+                write!(f, "its machine has acknowledged no packet for {:.1} s", seconds(for_ms))
+            }
+        }
+    }
+}
+
 /// What an OSD has found on the network path to the machine of another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PathReport {

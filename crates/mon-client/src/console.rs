@@ -74,6 +74,17 @@ impl MonClient {
         self.open_on(node, &ConsoleData { bytes: request }).await
     }
 
+    /// The same for the mgr with this name and address, without asking the monitors.
+    pub async fn host_service_at(
+        &self,
+        mgr: &str,
+        addr: SocketAddrs,
+        request: Bytes,
+    ) -> Result<UnixStream, String> {
+        let opened = timeout(CONNECT_TIMEOUT, self.open(mgr, addr, &ConsoleData { bytes: request })).await;
+        opened.unwrap_or_else(|_| Err("its mgr does not answer".to_owned()))
+    }
+
     async fn open_on(
         &self,
         node: &HostName,

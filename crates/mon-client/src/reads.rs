@@ -6,6 +6,7 @@ use cairn_mon_api::activity::ActivityLog;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::history::{Record, Subject};
 use cairn_mon_api::keys::{ClusterKey, KeyPolicy, OsdKey};
+use cairn_mon_api::log::{self, LogQuery};
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
@@ -79,6 +80,21 @@ impl MonClient {
     /// Reads the secret keys of basic protection. That needs level 4, and the rights of an operator.
     pub async fn cluster_keys(&self) -> Result<Vec<ClusterKey>, CallError> {
         read!(self, Query::ClusterKeys, Reading::ClusterKeys)
+    }
+
+    /// Reads entries of the cluster log with their numbers, the oldest first. That needs level 4.
+    pub async fn log(&self, mut query: LogQuery) -> Result<Vec<(u64, log::Entry)>, CallError> {
+        let mut all = Vec::new();
+        loop {
+            let page = read!(self, Query::Log(query), Reading::Log)?;
+            let is_end = page.len() < log::PAGE_MAX as usize || page.len() >= query.count as usize;
+            query.count = query.count.saturating_sub(log::PAGE_MAX);
+            query.before = page.first().map_or(0, |(id, _)| *id);
+            all.splice(..0, page);
+            if is_end {
+                return Ok(all);
+            }
+        }
     }
 
     /// Reads the newest reports of all machines.

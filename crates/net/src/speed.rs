@@ -20,8 +20,7 @@ const BLOCK_LEN: usize = 256 << 10;
 const WINDOW: u64 = 16;
 /// Maximum number of round trips measured; enough for a median.
 const ROUND_TRIPS_MAX: usize = 1_000;
-/// Divisor of the measuring time. The first quarter is for round trips. The first quarter of the rest lets
-/// the connection reach its full speed.
+/// Divisor of the measuring time. The first quarter is for round trips.
 const SHARE: u32 = 4;
 /// Extra time for replies after the measurement: enough for [`WINDOW`] blocks at 10 Mbit/s.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -111,28 +110,22 @@ impl Echoes {
 
     async fn rate(&mut self, time: Duration) -> Result<u64, SpeedError> {
         let payload = Payload::of(0, vec![0xa5; BLOCK_LEN].into());
+        // The time runs from before the first block is sent until the last is answered. Any part of that time could
+        // count answers that had only waited for this process.
+        let began = Instant::now();
         for _ in 0..WINDOW {
             self.send(payload.clone()).await?;
         }
-        let began = Instant::now();
-        // Bytes count from this time on, when the connection has reached its full speed.
-        let mut from = None::<Instant>;
-        let mut blocks = 0_u64;
-        loop {
+        let mut blocks = WINDOW;
+        while began.elapsed() < time {
             self.answer().await?;
-            match from {
-                Some(from) => {
-                    blocks += 1;
-                    if began.elapsed() >= time {
-                        let bytes = blocks * BLOCK_LEN as u64;
-                        return Ok((bytes as f64 / from.elapsed().as_secs_f64().max(1e-6)) as u64);
-                    }
-                }
-                None if began.elapsed() >= time / SHARE => from = Some(Instant::now()),
-                None => {}
-            }
             self.send(payload.clone()).await?;
+            blocks += 1;
         }
+        for _ in 0..WINDOW {
+            self.answer().await?;
+        }
+        Ok(((blocks * BLOCK_LEN as u64) as f64 / began.elapsed().as_secs_f64()) as u64)
     }
 
     async fn send(&mut self, payload: Payload) -> Result<(), SpeedError> {

@@ -641,6 +641,7 @@ fn sample_report() -> OsdReport {
     let mut counters = cairn_types::OsdCounters { read_ops: 1, read_bytes: 4096, ..Default::default() };
     counters.read_latency.add(100);
     OsdReport {
+        load: Default::default(),
         osd: cairn_types::OsdId(2),
         up_from: Epoch(4),
         epoch: Epoch(9),

@@ -256,6 +256,8 @@ impl Pg {
         let is_undersized = self.map.as_ref().is_some_and(|map| map.acting.len() < map.size);
         if !self.has_min_size() {
             SlotPriority::Inactive
+        } else if self.level >= cairn_types::Level(4) && self.has_one_copy(|missing| missing.is_empty()) {
+            SlotPriority::LastCopy
         } else if is_undersized || self.degraded_copies() > 0 || !self.missing.is_empty() {
             SlotPriority::Degraded
         } else {
@@ -263,10 +265,22 @@ impl Pg {
         }
     }
 
+    /// Returns whether the pool has several copies, and at most one OSD has this object.
+    pub fn is_last_copy(&self, object: &ObjectKey) -> bool {
+        self.has_one_copy(|missing| !missing.contains(object))
+    }
+
+    fn has_one_copy(&self, counts: impl Fn(&crate::MissingSet) -> bool) -> bool {
+        let filled = self.peering.peers.values().filter(|peer| peer.last_backfill == Position::Max);
+        let copies =
+            filled.map(|peer| &peer.missing).chain([&self.missing]).filter(|missing| counts(missing));
+        self.map.as_ref().is_some_and(|map| map.size > 1) && copies.count() <= 1
+    }
+
     /// Returns whether a backfill is sending the object, and the group has too few copies until that ends.
     pub fn is_restoring(&self, object: &ObjectKey) -> bool {
         matches!(&self.backfill.step, Step::Push { left, .. } if left.contains(object))
-            && self.slot_priority() == SlotPriority::Degraded
+            && matches!(self.slot_priority(), SlotPriority::Degraded | SlotPriority::LastCopy)
     }
 
     fn next_step(&mut self) {

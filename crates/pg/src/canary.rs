@@ -77,6 +77,8 @@ cairn_types::canaries! {
         PassOnTryAgain,
         /// Writes of a Ceph client overtake one that has to be tried again. The OSD does it.
         OvertakeRefusedWrite,
+        /// The same for requests that wait in the OSD's queue.
+        DequeueBehindRefused,
         /// Requests of a Ceph client are dropped in each new interval, although it resends only to a new primary. The OSD
         /// does it.
         DropInEachInterval,

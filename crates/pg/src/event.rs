@@ -155,7 +155,7 @@ impl SlotKind {
 }
 
 /// Priority for a free slot. The largest value comes first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub enum SlotPriority {
     /// All copies exist, some on OSDs that should not have them.
     #[default]
@@ -164,6 +164,27 @@ pub enum SlotPriority {
     Degraded,
     /// Clients are not served, since there are fewer copies than `min_size`.
     Inactive,
+    /// Clients are served, but only one copy is complete. It ranks between the two before it.
+    #[serde(with = "cairn_types::UnitSince::<4>")]
+    LastCopy,
+}
+
+impl Ord for SlotPriority {
+    fn cmp(&self, other: &SlotPriority) -> std::cmp::Ordering {
+        let rank = |priority: &SlotPriority| match priority {
+            SlotPriority::Misplaced => 0,
+            SlotPriority::Degraded => 1,
+            SlotPriority::LastCopy => 2,
+            SlotPriority::Inactive => 3,
+        };
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for SlotPriority {
+    fn partial_cmp(&self, other: &SlotPriority) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// Slot of this OSD.

@@ -51,6 +51,9 @@ pub struct Digest {
     /// Where space would run out, by the last forecast.
     #[serde(default, with = "Since::<4>")]
     pub shortages: Vec<crate::Shortage>,
+    /// Who causes the load.
+    #[serde(default, with = "Since::<4>")]
+    pub load: crate::ClusterLoad,
 }
 
 /// A placement group that is not `active+clean`.

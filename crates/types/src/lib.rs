@@ -16,6 +16,7 @@ mod health;
 mod ids;
 mod key_recipients;
 mod level;
+mod load;
 mod mgr_map;
 mod mon_map;
 mod object;
@@ -48,14 +49,17 @@ pub use health::{
 pub use ids::{Epoch, MonId, OsdId, ParsePgIdError, PgId, PoolId, ShardId, SnapId};
 pub use key_recipients::{BasicRecipients, KeyRecipients};
 pub use level::{Level, Since, UnitSince, VariantSince};
+pub use load::{
+    ClientKey, ClusterLoad, ImageKey, ImageLoad, Load, LoadPart, LoadReport, OP_COST_BYTES, Rate, Transfers,
+};
 pub use mgr_map::{MgrInfo, MgrMap};
 pub use mon_map::{MonChange, MonInfo, MonMap, MonStep};
 pub use object::{ObjectId, ObjectKey};
 pub use osd_map::{
-    AuthEntity, AuthKey, BlocklistEntry, Code, Coding, CodingStat, CrushBlob, Fenced, Holder, KeyHash,
-    Levels, Loss, MapFault, OsdFlag, OsdFlags, OsdInfo, OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError,
-    ParseKeyHashError, Pool, PoolAccess, PoolFlag, PoolFlags, PoolSnaps, Pressure, Ratio, Ratios, Rights,
-    ShardLoads, ShardSet, Subnet,
+    AuthEntity, AuthKey, Background, BlocklistEntry, Code, Coding, CodingStat, CrushBlob, Fenced, Holder,
+    Hours, KeyHash, Levels, Loss, MapFault, OsdFlag, OsdFlags, OsdInfo, OsdMap, OsdMapIncremental, OsdUuid,
+    ParseFencedError, ParseKeyHashError, Pool, PoolAccess, PoolFlag, PoolFlags, PoolSnaps, Pressure, Ratio,
+    Ratios, RecoveryPriority, Rights, ShardLoads, ShardSet, Subnet,
 };
 pub use osd_set::OsdSet;
 pub use path::{PathFault, PathProbe, PathVerdict};

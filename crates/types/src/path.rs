@@ -19,6 +19,19 @@ pub enum PathFault {
     Stalled,
 }
 
+impl std::fmt::Display for PathFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            PathFault::Unanswered => "nothing is answered",
+            PathFault::Refused => "connections are refused",
+            PathFault::LargeOutbound => "large packets do not get there",
+            PathFault::LargeInbound => "its large packets do not arrive",
+            PathFault::Lossy => "many packets are lost",
+            PathFault::Stalled => "probes pass, but messages do not",
+        })
+    }
+}
+
 /// Result of [`PathProbe::TRIALS`] connections at once, which each exchange a full packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PathProbe {

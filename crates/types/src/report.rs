@@ -33,6 +33,29 @@ impl Latencies {
         self.sum_us = self.sum_us.saturating_add(us);
     }
 
+    /// Adds the operations of another histogram, `times` over.
+    pub fn merge(&mut self, other: &Latencies, times: u64) {
+        self.classes.resize(self.classes.len().max(other.classes.len().min(LATENCY_CLASSES)), 0);
+        for (sum, count) in self.classes.iter_mut().zip(&other.classes) {
+            *sum = sum.saturating_add(count.saturating_mul(times));
+        }
+        self.sum_us = self.sum_us.saturating_add(other.sum_us.saturating_mul(times));
+    }
+
+    /// The latency that this share of the operations stays below, microseconds; 0 without any. It is interpolated
+    /// within its class.
+    pub fn percentile_us(&self, percent: u8) -> u64 {
+        let mut wanted = u128::from(self.count()) * u128::from(percent);
+        for (class, count) in self.classes.iter().take(LATENCY_CLASSES).enumerate() {
+            let within = 100 * u128::from(*count);
+            if within > 0 && wanted <= within {
+                return (((within + wanted) << class) / within) as u64;
+            }
+            wanted -= within;
+        }
+        0
+    }
+
     /// Number of operations counted.
     pub fn count(&self) -> u64 {
         saturating_sum(self.classes.iter().copied())
@@ -110,6 +133,9 @@ pub struct OsdReport {
     pub pgs: Vec<PgReport>,
     /// OSDs that answer it on only one of the two networks.
     pub unheard: Vec<Unheard>,
+    /// Who has caused its load.
+    #[serde(default, with = "crate::Since::<4>")]
+    pub load: crate::LoadReport,
 }
 
 /// One of the two networks of a cluster.
@@ -152,5 +178,14 @@ mod tests {
         assert_eq!(latencies.count(), 7);
         assert_eq!(latencies.classes[..3], [2, 2, 1]);
         assert_eq!((latencies.classes[9], latencies.classes[LATENCY_CLASSES - 1]), (1, 1));
+    }
+
+    #[test]
+    fn percentiles_lie_within_their_class() {
+        let mut latencies = Latencies::default();
+        assert_eq!(latencies.percentile_us(50), 0);
+        (0..98).for_each(|_| latencies.add(700));
+        (0..2).for_each(|_| latencies.add(40_000));
+        assert_eq!([50, 99].map(|percent| latencies.percentile_us(percent)), [773, 49_152]);
     }
 }

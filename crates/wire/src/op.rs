@@ -130,6 +130,8 @@ impl OpFlags {
     pub const REPLICA_READ: OpFlags = OpFlags(2);
     /// Lets a write wait for shards, so that it is not replicated first. OSDs without erasure coding ignore it.
     pub const BULK: OpFlags = OpFlags(4);
+    /// Lets the request yield to those without this flag. It may pass earlier ones of its client that lack it.
+    pub const BACKGROUND: OpFlags = OpFlags(8);
 
     /// Returns whether all bits of `other` are set.
     pub fn contains(self, other: OpFlags) -> bool {

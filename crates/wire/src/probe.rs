@@ -1,11 +1,13 @@
-//! Measurements that an OSD makes on its machine, for benchmarks.
+//! Measurements that an OSD makes on its machine, for benchmarks and operators.
 
 use crate::List;
-use cairn_types::{OsdCounters, OsdId};
+use cairn_types::{ClientKey, ObjectId, OsdCounters, OsdId, PgId, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// Maximum duration of a measurement in milliseconds.
 pub const PROBE_MS_MAX: u32 = 10_000;
+/// Most operations in a [`ProbeReply::SlowOps`].
+pub const SLOW_OPS_MAX: usize = 32;
 
 /// Request for a measurement by an OSD. A connection carries one at a time; the reply is [`ProbeReply`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -24,6 +26,9 @@ pub enum Probe {
         /// Duration in milliseconds, at most [`PROBE_MS_MAX`].
         for_ms: u32,
     },
+    /// The slowest operations that have arrived since this time.
+    #[serde(with = "VariantSince::<4>")]
+    SlowOps(Timestamp),
 }
 
 /// Reply to a [`Probe`].
@@ -40,6 +45,38 @@ pub enum ProbeReply {
         /// Reason in one sentence.
         why: String,
     },
+    /// Result of [`Probe::SlowOps`], the slowest first.
+    #[serde(with = "VariantSince::<4>")]
+    SlowOps(List<SlowOp>),
+}
+
+/// A client's operation, with the microseconds that it has waited for each cause.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SlowOp {
+    pub arrived: Timestamp,
+    /// Whether it is still unanswered.
+    pub is_pending: bool,
+    pub client: ClientKey,
+    pub is_write: bool,
+    pub bytes: u64,
+    pub pg: PgId,
+    pub object: ObjectId,
+    /// For its client's turn, and for earlier operations on its object.
+    pub queue_us: u64,
+    /// For its PG to peer, or for its object to be recovered.
+    pub recovery_us: u64,
+    /// For the OSD's own store.
+    pub disk_us: u64,
+    /// For other OSDs, beyond that.
+    pub peer_us: u64,
+    /// The OSD that answered last.
+    pub peer: Option<OsdId>,
+}
+
+impl SlowOp {
+    pub fn total_us(&self) -> u64 {
+        cairn_types::saturating_sum([self.queue_us, self.recovery_us, self.disk_us, self.peer_us].into_iter())
+    }
 }
 
 /// Counters of an OSD since it started, and processor time of its machine since that booted.

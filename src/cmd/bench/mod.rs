@@ -63,8 +63,13 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     let measures = !matches!(command, Command::Recovered);
     match command {
         Command::Cluster(args) => {
-            let (text, report) = cluster::run(&options(context)?, &args)?;
-            print_line(context.format, text.trim_end(), &report)?;
+            let outcome = cluster::run(|| options(context), &args)?;
+            print_line(context.format, outcome.text.trim(), &outcome.document)?;
+            anyhow::ensure!(
+                outcome.failures.is_empty(),
+                "the benchmark is incomplete: {}",
+                outcome.failures.join("; ")
+            );
         }
         Command::Recovered => cluster::print_recovered(&options(context)?)?,
         Command::Write(args) => objects::write(context, &args)?,

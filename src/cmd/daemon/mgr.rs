@@ -3,7 +3,7 @@
 use cairn_conf::{DaemonConf, Layout, MgrConf};
 use cairn_ha::Incarnation;
 use cairn_mgr::daemon::{self, MgrError, MgrOptions};
-use cairn_mgr::{Sockets, TrashCall};
+use cairn_mgr::{ImageCall, Sockets};
 use cairn_net::Identity;
 use cairn_osd::message::Report;
 use cairn_vm::console;
@@ -15,7 +15,7 @@ pub async fn run(
     conf: &DaemonConf,
     own: &MgrConf,
     identity: Identity,
-    calls: tokio::sync::mpsc::Sender<TrashCall>,
+    calls: tokio::sync::mpsc::Sender<ImageCall>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), MgrError> {
     let options = MgrOptions {
@@ -38,5 +38,5 @@ pub async fn run(
             },
         }),
     };
-    daemon::run_with_trash(options, calls, stop).await
+    daemon::run_with_images(options, calls, stop).await
 }

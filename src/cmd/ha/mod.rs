@@ -4,7 +4,6 @@ use super::output::columns;
 use super::session::{Session, block_on, unexpected};
 use super::{Context, Format, print, print_json};
 use crate::cmd::act;
-use anyhow::bail;
 use cairn_admin::Call;
 use cairn_admin::actions::rule;
 use cairn_admin::vm::actions::lifecycle::PLAN_TIMEOUT;
@@ -63,7 +62,9 @@ fn whatif(context: &Context, node: &HostName) -> anyhow::Result<()> {
         let session = context.session().await?;
         let mon = &session.mon;
         if !mon.nodes().await?.nodes.contains_key(node) {
-            bail!("there is no machine {node}: `cairn node ls` lists them");
+            return Err(cairn_admin::missing(format!(
+                "there is no machine {node}: `cairn node ls` lists them"
+            )));
         }
         let plan = plan(&session, node).await?;
         let check = mon.node_stop_checks().await?.remove(node.as_str()).unwrap_or_default();

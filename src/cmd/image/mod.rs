@@ -5,12 +5,13 @@ mod diff;
 mod export;
 mod show;
 mod snap;
+mod top;
 mod trash;
 
 use super::Context;
 use crate::cmd::act;
 use cairn_admin::Call;
-use cairn_admin::actions::{clone, image, mirror, transfer};
+use cairn_admin::actions::{clone, image, limits, mirror, transfer};
 
 pub use cairn_admin::name::{ImageAt, ImageName};
 
@@ -21,6 +22,8 @@ pub enum Command {
     /// List the images of a pool
     Ls(show::Ls),
     Info(show::Info),
+    Top(top::Top),
+    Limit(Call<limits::OfImage>),
     Resize(Call<image::Resize>),
     Rm(Call<image::Remove>),
     /// Manage the trash, from which removed images can be restored
@@ -53,6 +56,8 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Create(call) => act(context, &call),
         Command::Ls(args) => show::ls(context, &args),
         Command::Info(args) => show::info(context, &args),
+        Command::Top(args) => top::run(context, args),
+        Command::Limit(call) => act(context, &call),
         Command::Resize(call) => act(context, &call),
         Command::Rm(call) => act(context, &call),
         Command::Trash(command) => trash::run(context, command),

@@ -2,7 +2,6 @@
 
 use crate::cmd::session::{Session, block_on};
 use crate::cmd::{Context, Format, print, print_json};
-use anyhow::bail;
 use cairn_admin::forecast::overwrites_without;
 use cairn_api::document::stop::StopAnswer;
 use cairn_mon_api::StopCheck;
@@ -30,7 +29,9 @@ pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> 
         Ok((session.mon.node_stop_checks().await?, warnings(&session, node, &[]).await?))
     })?;
     let Some(check) = checks.remove(node) else {
-        bail!("there is no machine '{node}': `cairn node ls` lists them")
+        return Err(cairn_admin::missing(format!(
+            "there is no machine '{node}': `cairn node ls` lists them"
+        )));
     };
     let others = checks.into_iter().filter(|(_, check)| check.is_down).map(|(name, _)| name).collect();
     show(context, node, &check, others, &warnings)

@@ -6,6 +6,7 @@ mod crush;
 pub mod df;
 mod ls;
 pub mod safe_to_stop;
+mod slow_ops;
 mod tree;
 
 use super::Context;
@@ -26,6 +27,7 @@ pub enum Command {
     Tree,
     /// Show the disk usage of each OSD
     Df,
+    SlowOps(slow_ops::Args),
     Create(create::Args),
     Adopt(Call<osd_disk::Adopt>),
     Out(Call<osd::Out>),
@@ -54,6 +56,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Ls => ls::run(context),
         Command::Tree => tree::run(context),
         Command::Df => df::run(context),
+        Command::SlowOps(args) => slow_ops::run(context, &args),
         Command::Create(args) => create::run(context, &args),
         Command::Adopt(call) => act(context, &call),
         Command::Out(call) => act(context, &call),

@@ -4,7 +4,6 @@ use super::parse_pg;
 use super::placed::{Places, set, state};
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json, table};
-use anyhow::anyhow;
 use cairn_types::{Holder, OsdMap, PgId, PgState};
 
 /// Show OSDs and state of a placement group
@@ -22,9 +21,9 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     })?;
     let places = Places::new(&map, digest.as_ref())?;
     let pg = args.pg;
-    let placed = places
-        .one(pg)
-        .ok_or_else(|| anyhow!("there is no placement group {pg}; `cairn pg ls` lists them"))?;
+    let placed = places.one(pg).ok_or_else(|| {
+        cairn_admin::missing(format!("there is no placement group {pg}; `cairn pg ls` lists them"))
+    })?;
     if context.format == Format::Json {
         return print_json(&placed);
     }

@@ -4,9 +4,8 @@ pub mod show;
 
 use super::Context;
 use crate::cmd::act;
-use anyhow::anyhow;
 use cairn_admin::Call;
-use cairn_admin::actions::pool;
+use cairn_admin::actions::{limits, pool};
 use cairn_types::{OsdMap, Pool, PoolId};
 
 /// Subcommands of `cairn pool`.
@@ -17,6 +16,7 @@ pub enum Command {
     Ls,
     Show(show::Args),
     Set(Call<pool::Set>),
+    Limit(Call<limits::OfPool>),
     Rm(Call<pool::Remove>),
 }
 
@@ -27,12 +27,14 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Ls => show::list(context),
         Command::Show(args) => show::run(context, &args),
         Command::Set(call) => act(context, &call),
+        Command::Limit(call) => act(context, &call),
         Command::Rm(call) => act(context, &call),
     }
 }
 
 /// Finds a pool in a map by its name.
 pub fn find<'a>(map: &'a OsdMap, name: &str) -> anyhow::Result<(PoolId, &'a Pool)> {
-    map.pool_by_name(name)
-        .ok_or_else(|| anyhow!("pool '{name}' does not exist; `cairn pool ls` lists those that do"))
+    map.pool_by_name(name).ok_or_else(|| {
+        cairn_admin::missing(format!("pool '{name}' does not exist; `cairn pool ls` lists those that do"))
+    })
 }

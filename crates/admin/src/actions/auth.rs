@@ -12,13 +12,25 @@ use cairn_mon_api::{AuthCommand, Hypervisor, PoolGrant};
 use cairn_net::Identity;
 use cairn_node::authority::credentials;
 use cairn_types::{AuthKey, EntityKind, EntityName, HostName, OsdMap, PoolAccess, Rights};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const WRITES_KEY: &str = "writes a private key to the caller's machine";
+/// Where a caller of the API is told to put a client's files.
+const REMOTE_DIR: &str = "/etc/ceph";
 
 outputs! {
     /// A client, and the directory with its key.
-    Keyed { name: String, dir: String }
+    Keyed {
+        name: String,
+        dir: String,
+        /// In the API: the texts of its files by name. The cluster does not keep them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        files: Option<BTreeMap<String, String>>,
+        /// In the API: how Ceph's clients use them, once they are in `dir`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        instructions: Option<String>,
+    }
     /// A hypervisor, and the pools or namespaces that it may write, and only read.
     Granted { name: String, pools: Vec<String>, read_pools: Vec<String> }
     /// A client or daemon that is `allowed` or `revoked`.
@@ -96,23 +108,29 @@ impl Target {
         if name.kind() != EntityKind::Client {
             bail!("{name} is a daemon: its machine makes its certificate");
         }
-        let layout = admin.layout()?;
+        let layout = admin.own_layout()?;
         let conf = ClientConf::load(&layout.client_conf())?;
-        let dir = self.out.clone().unwrap_or_else(|| name.id().into());
+        let (dir, staged) = if admin.is_local() {
+            let dir = self.out.clone().unwrap_or_else(|| name.id().into());
+            (dir.clone(), dir)
+        } else {
+            (REMOTE_DIR.into(), layout.run_dir().join(name.to_string()))
+        };
         // Otherwise the client would lose the Ceph protocol with its old key.
         let ceph = Some(CephStatus::read(admin.mon()).await?);
         let ceph = ceph.filter(|ceph| self.ceph || ceph.clients.contains(&name.to_string()));
         let credentials = credentials(&layout, name).await?;
-        let staging = stage_client(&dir, conf.fsid, conf.monitors.clone(), &credentials).map_err(
+        let staging = stage_client(&staged, conf.fsid, conf.monitors.clone(), &credentials).map_err(
             |error| match error {
-                CreateError::NotEmpty { path } | CreateError::Exists { path } => {
-                    anyhow::anyhow!("{} already exists: name another directory with --out", path.display())
-                }
+                CreateError::NotEmpty { path } | CreateError::Exists { path } => crate::error::exists(
+                    format!("{} already exists: name another directory with --out", path.display()),
+                ),
                 error => error.into(),
             },
         )?;
         let (own, key) = (Identity::try_from(&credentials)?.key(), Key(cairn_net::random_bytes()));
         ceph.iter().try_for_each(|ceph| ceph_client::write(&staging, &dir, ceph, name, &key))?;
+        let files = (!admin.is_local()).then(|| texts_in(staging.path())).transpose()?;
         admin.change(Request::Auth(command(own))).await?;
         let (dir, mut instructions) = (dir.display().to_string(), String::new());
         if let Some(ceph) = &ceph {
@@ -134,9 +152,19 @@ impl Target {
                 instructions = ceph_client::instructions(&dir, usual.as_ref().unwrap_or(ceph), name, &pool);
             }
         }
-        staging.finish()?;
-        Ok((Keyed { name: name.to_string(), dir }, instructions))
+        if admin.is_local() {
+            staging.finish()?;
+        }
+        let shown = files.as_ref().map(|_| instructions.trim().to_owned());
+        Ok((Keyed { name: name.to_string(), dir, files, instructions: shown }, instructions))
     }
+}
+
+fn texts_in(dir: &Path) -> std::io::Result<BTreeMap<String, String>> {
+    let text = |file: std::fs::DirEntry| {
+        Ok((file.file_name().display().to_string(), std::fs::read_to_string(file.path())?))
+    };
+    dir.read_dir()?.map(|file| text(file?)).collect()
 }
 
 /// Create a client with its own key, certificate and rights
@@ -183,7 +211,7 @@ fn grant(map: &OsdMap, place: &str, access: PoolAccess) -> anyhow::Result<PoolGr
         place.split_once('/').map_or((place, None), |(pool, rest)| (pool, Some(rest.into())));
     match map.pool_by_name(name) {
         Some((pool, _)) => Ok(PoolGrant { pool, namespace, access }),
-        None => bail!("there is no pool '{name}': `cairn pool ls` lists them"),
+        None => Err(missing(format!("there is no pool '{name}': `cairn pool ls` lists them"))),
     }
 }
 
@@ -213,7 +241,6 @@ impl Pools {
 impl Action for Create {
     const COMMAND: &str = "auth create";
     const RIGHT: &str = USERS;
-    const NO_ROUTE: Option<&str> = Some(WRITES_KEY);
     type Output = Keyed;
 
     fn dir(&self) -> Option<&Path> {
@@ -221,9 +248,15 @@ impl Action for Create {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        // Such a key would also open the monitors' secrets and the machines' disks, which no role does.
+        if self.kind == Kind::Operator && !admin.is_local() {
+            return Err(invalid(
+                "the key of an operator is made only on a machine of the cluster, with `cairn auth create`",
+            ));
+        }
         let grants = self.pools.grants(&admin.mon().osd_map().await?)?;
         if grants.is_empty() == (self.kind == Kind::Hypervisor) {
-            bail!("a hypervisor needs --pool or --read-pool, and other kinds have none");
+            return Err(invalid("a hypervisor needs --pool or --read-pool, and other kinds have none"));
         }
         let rights = match self.kind {
             Kind::Operator => Rights::Operator,

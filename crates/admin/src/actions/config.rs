@@ -35,13 +35,11 @@ fn share(millionths: u64) -> f64 {
 
 /// The value of an option as the monitors store it, and in words.
 pub fn spellings(option: &OptionSpec, value: u64) -> (String, String) {
-    match option.kind {
-        OptionKind::Share => (share(value).to_string(), share(value).to_string()),
-        OptionKind::Integer { .. } if option.name.ends_with("_ms") => {
-            (value.to_string(), text::time_in_words(Duration::from_millis(value)))
-        }
-        OptionKind::Integer { .. } => (value.to_string(), value.to_string()),
-    }
+    let is_time = option.name.ends_with("_ms");
+    (
+        option.format(value),
+        if is_time { text::time_in_words(Duration::from_millis(value)) } else { option.format(value) },
+    )
 }
 
 /// Change a setting of the cluster
@@ -50,7 +48,7 @@ pub struct Set {
     /// Name of the option, as `cairn config ls` shows it
     #[arg(value_parser = parse_option)]
     option: OptionSpec,
-    /// New value: a duration such as 30min, or a ratio such as 0.5
+    /// New value: a duration such as 30min, a ratio such as 0.5, a word, or hours such as 22-6
     value: String,
 }
 
@@ -63,6 +61,9 @@ impl Action for Set {
         let (option, typed) = (self.option.name.to_owned(), &self.value);
         let number = match (self.option.kind, typed.parse::<u64>()) {
             (OptionKind::Share, _) => parse_ratio(typed).map(|ratio| ratio.0.into()),
+            (OptionKind::Choice(_) | OptionKind::Hours, _) => {
+                self.option.parse(typed).ok_or_else(|| format!("must be {}", self.option.expected()))
+            }
             // Ceph has these options in seconds.
             (_, Ok(1..)) if option.ends_with("_ms") => {
                 Err(format!("give it a unit, such as {typed}s or {typed}ms"))

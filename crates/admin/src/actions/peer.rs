@@ -86,7 +86,7 @@ impl Action for Invite {
             EntityName::new(EntityKind::Client, &id).ok().with_context(|| format!("invalid name '{id}'"))?;
         let (layout, map) = (admin.layout()?, admin.mon().osd_map().await?);
         let Some((pool, _)) = map.pool_by_name(&self.pool) else {
-            bail!("there is no pool '{}': `cairn pool ls` lists them", self.pool);
+            return Err(missing(format!("there is no pool '{}': `cairn pool ls` lists them", self.pool)));
         };
         let credentials = credentials(&layout, &name).await?;
         let rights = Rights::Hypervisor { pools: [(pool, PoolAccess::Write)].into() };

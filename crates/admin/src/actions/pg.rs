@@ -49,7 +49,8 @@ pub fn parse_pg(text: &str) -> Result<PgId, String> {
 pub async fn pool_of(client: &Client, pg: PgId) -> anyhow::Result<Pool> {
     let map = client.map().ok_or_else(|| anyhow!("the monitors have not sent an OSD map"))?;
     let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num);
-    let pool = pool.ok_or_else(|| anyhow!("there is no placement group {pg}; `cairn pg ls` lists them"))?;
+    let pool =
+        pool.ok_or_else(|| missing(format!("there is no placement group {pg}; `cairn pg ls` lists them")))?;
     Ok(client.pool(&pool.name).await?.with_timeout(GROUP_TIMEOUT))
 }
 

@@ -73,7 +73,9 @@ impl Action for Restore {
             image: self.new_name.as_ref().unwrap_or(&entry.image.name).clone(),
         };
         if image::id_of(&pool, &name.image).await.is_ok_and(|id| id != entry.id) {
-            bail!("image '{name}' already exists; choose another name with --as");
+            return Err(crate::error::exists(format!(
+                "image '{name}' already exists; choose another name with --as"
+            )));
         }
         entry.restore(&pool, &name.image).await?;
         Target::find(admin, &name).await?.tell_name(Some(&name.image)).await?;

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 /// Bytes that are read of the end of a log.
 const TAIL_LEN: usize = 2 << 20;
-const AGENT: &str = "node";
+pub(super) const AGENT: &str = "node";
 
-enum Source {
+pub(super) enum Source {
     File(PathBuf),
     /// With the option of `journalctl` that selects it.
     Journal(&'static str),
@@ -23,7 +23,11 @@ fn sources(layout: &Layout, node: &HostName) -> BTreeMap<String, Source> {
     let is_asked =
         |local: &Layout| NodeConf::load(local).ok().flatten().is_some_and(|it| it.name == node.as_str());
     let folders = [layout.clone()].into_iter().chain(layout.local_nodes().into_iter().filter(is_asked));
-    let files = folders.flat_map(|it| it.log_dir().read_dir()).flatten().flatten();
+    folders.flat_map(|folder| sources_in(&folder)).collect()
+}
+
+pub(super) fn sources_in(layout: &Layout) -> BTreeMap<String, Source> {
+    let files = layout.log_dir().read_dir().into_iter().flatten().flatten();
     let mut all: BTreeMap<_, _> = files
         .filter_map(|file| {
             Some((file.file_name().to_str()?.strip_suffix(".log")?.to_owned(), Source::File(file.path())))
@@ -44,7 +48,7 @@ fn tail(path: &Path) -> io::Result<String> {
 }
 
 /// Guests and clients choose parts of a log, and a terminal would obey their escape sequences.
-fn last_lines(text: &str, count: usize) -> Vec<String> {
+pub(super) fn last_lines(text: &str, count: usize) -> Vec<String> {
     let escape =
         |c: char| if c.is_control() && c != '\t' { c.escape_default().to_string() } else { c.to_string() };
     let end = &text[text.floor_char_boundary(text.len().saturating_sub(TAIL_LEN))..];
@@ -52,6 +56,21 @@ fn last_lines(text: &str, count: usize) -> Vec<String> {
         end.lines().rev().take(count).map(|line| line.chars().map(escape).collect()).collect();
     lines.reverse();
     lines
+}
+
+impl Source {
+    /// Its end, with at least so many lines if they are not very long.
+    pub async fn read(&self, lines: u32) -> anyhow::Result<String> {
+        match self {
+            Source::File(path) => tail(path).with_context(|| format!("cannot read {}", path.display())),
+            Source::Journal(option) => {
+                let lines = format!("--lines={lines}");
+                let arguments =
+                    [*option, "--quiet", "--no-pager", "--no-hostname", "--output=short-iso", &lines];
+                Ok(cairn_vm::program::output("journalctl", "systemd", &arguments, String::new()).await?)
+            }
+        }
+    }
 }
 
 pub async fn read(
@@ -64,22 +83,10 @@ pub async fn read(
     let sources: Vec<String> = all.keys().cloned().collect();
     // An agent in the foreground has none.
     let source = source.or_else(|| sources.iter().min_by_key(|it| *it != AGENT).cloned()).unwrap_or_default();
-    let text = match all.get(&source).with_context(|| {
+    let chosen = all.get(&source).with_context(|| {
         format!("there is no log '{}': choose one of {}", source.escape_debug(), sources.join(", "))
-    })? {
-        Source::File(path) => tail(path).with_context(|| format!("cannot read {}", path.display()))?,
-        Source::Journal(option) => {
-            let arguments = [
-                *option,
-                "--quiet",
-                "--no-pager",
-                "--no-hostname",
-                "--output=short-iso",
-                &format!("--lines={lines}"),
-            ];
-            cairn_vm::program::output("journalctl", "systemd", &arguments, String::new()).await?
-        }
-    };
+    })?;
+    let text = chosen.read(lines).await?;
     Ok(Log { source, sources, lines: last_lines(&text, lines as usize) })
 }
 

@@ -1,8 +1,12 @@
 //! Answers the questions of `cairn_admin::host`. It runs in the mgr's process, which admits only operators, and which goes
 //! on while a package upgrade replaces the node agent.
 
+mod load;
 mod logs;
+mod report;
 mod shell;
+
+pub use report::collect as collect_report;
 
 use cairn_admin::host::HostRequest;
 use cairn_admin::session::block_on;
@@ -59,6 +63,8 @@ async fn serve(
         HostRequest::Log { node, source, lines } => {
             answer(&mut socket, logs::read(layout, &node, source, lines).await).await?
         }
+        HostRequest::Load(load) => answer(&mut socket, load::run(layout, load).await).await?,
+        HostRequest::Report => answer(&mut socket, Ok(report::collect(layout).await)).await?,
         HostRequest::Preview(edit) => {
             answer(&mut socket, Bridges::of(layout).preview(&edit).await.map_err(Into::into)).await?
         }

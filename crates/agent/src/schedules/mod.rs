@@ -7,6 +7,7 @@
 mod connections;
 mod dangling;
 mod identity;
+mod names;
 mod peers;
 mod run;
 mod send;
@@ -20,7 +21,7 @@ use cairn_admin::session::{Session, block_on, unexpected};
 use cairn_client::ClientOptions;
 use cairn_conf::{DaemonConf, Layout};
 use cairn_core::Core;
-use cairn_mgr::TrashCall;
+use cairn_mgr::ImageCall;
 use cairn_mgr::core::schedules::{Effect, Event, Scheduler};
 use cairn_mon_api::schedules::ImagePath;
 use cairn_mon_api::schedules::Schedule;
@@ -33,8 +34,8 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// Starts a thread that does the work until the process ends. Returns where it takes commands about the trash.
-pub fn start(mgr: &DaemonConf) -> anyhow::Result<mpsc::Sender<TrashCall>> {
+/// Starts a thread that does the work until the process ends. Returns where it takes what the mgr asks about images.
+pub fn start(mgr: &DaemonConf) -> anyhow::Result<mpsc::Sender<ImageCall>> {
     let (caller, calls) = mpsc::channel(1);
     let dir = mgr.path.parent().and_then(Path::parent).context("a mgr is in the directory of a cluster")?;
     let (conf, name) = (Layout::new(dir).client_conf(), mgr.name.id().to_owned());
@@ -47,7 +48,7 @@ pub fn start(mgr: &DaemonConf) -> anyhow::Result<mpsc::Sender<TrashCall>> {
     Ok(caller)
 }
 
-async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyhow::Result<()> {
+async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<ImageCall>) -> anyhow::Result<()> {
     let (conf, mut session) = Session::until_started(conf).await;
     let (options, fsid) = (options_of(&conf)?, conf.fsid.to_string());
     session.mon.subscribe(Wants { mgr_map: true, schedules: true, ..Wants::default() });

@@ -25,6 +25,7 @@ pub fn add(routes: Routes) -> Routes {
 fn path(part: &str) -> Option<Path> {
     let path = match part.split_once(' ') {
         Some(("pool", name)) => format!("/pools/{name}"),
+        Some(("image", name)) => format!("/pools/{}", name.split_once('/')?.0),
         Some(("vm", name)) => format!("/vms/{name}"),
         _ if part == "cluster" => "/".to_owned(),
         _ if part.starts_with("osd.") => "/osds".to_owned(),
@@ -37,7 +38,7 @@ fn path(part: &str) -> Option<Path> {
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Selection {
-    /// A part of the cluster: `cluster`, a machine, an OSD such as `osd.3`, `pool NAME` or `vm NAME`.
+    /// A part of the cluster: `cluster`, a machine, an OSD such as `osd.3`, `pool NAME`, `image POOL/NAME` or `vm NAME`.
     of: String,
     /// The time until now: `hour`, `day`, `month` or `year`.
     last: String,
@@ -48,7 +49,7 @@ struct Selection {
 /// Figures over time.
 #[derive(Serialize, ToSchema)]
 struct Figures {
-    /// The parts of the cluster that have figures, and that you may see, except VMs.
+    /// The parts of the cluster that have figures, and that you may see, except VMs and images.
     parts: Vec<String>,
     /// Length of an interval in seconds.
     step_s: u64,

@@ -7,7 +7,7 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{self, Path, State};
 use axum::routing::get;
-use cairn_admin::queries::{cluster, images, nodes, users, vms};
+use cairn_admin::queries::{cluster, images, load, nodes, users, vms};
 use cairn_admin::query::{Answer, Query};
 use utoipa::openapi::path::{OperationBuilder, ParameterIn};
 use utoipa::openapi::{Array, Content, HttpMethod, Paths, Ref, RefOr, ResponseBuilder, Schema};
@@ -24,6 +24,11 @@ pub fn add(routes: Routes) -> Routes {
         .query::<cluster::ShowCeph>()
         .query::<images::ListImages>()
         .query::<images::ListSnapshots>()
+        .query::<load::ShowLoad>()
+        .query::<load::ListPoolLimits>()
+        .query::<load::ListImageLimits>()
+        .query::<load::ListEvents>()
+        .query::<load::ListSlowOps>()
         .query::<nodes::ListNodes>()
         .query::<nodes::ListDisks>()
         .query::<nodes::ListInterfaces>()

@@ -137,8 +137,14 @@ async fn a_list_is_open_to_those_who_may_see_some_of_it() {
     }))
     .await;
     let figures = "/api/v1/figures?last=hour&of=";
-    for (of, is_visible) in [("pool%20fast", true), ("pool%20slow", false), ("cluster", false), ("n1", false)]
-    {
+    for (of, is_visible) in [
+        ("pool%20fast", true),
+        ("pool%20slow", false),
+        ("image%20fast/a", true),
+        ("image%20slow/a", false),
+        ("cluster", false),
+        ("n1", false),
+    ] {
         let caller = with_roles(&[("/pools/fast", Role::Viewer)]);
         let (status, problem) = ask(&api, &Method::GET, &format!("{figures}{of}"), caller).await;
         assert_eq!(status != StatusCode::FORBIDDEN, is_visible, "{of}: {problem}");

@@ -82,7 +82,7 @@ fn script(name: &str) -> Option<&'static str> {
         };
     }
     scripts! {
-        "action" "api" "chart" "dialog" "draw" "events" "history" "keys" "layout" "login" "main" "own"
+        "action" "api" "chart" "dialog" "draw" "events" "history" "keys" "layout" "load" "log" "login" "main" "own"
         "parts" "rfb" "screens" "status" "tree" "watch" "screens/activity" "screens/backups"
         "screens/figures" "screens/image" "screens/machine" "screens/machines" "screens/network"
         "screens/clients" "screens/host" "screens/pool" "problems" "tasks" "terminal"

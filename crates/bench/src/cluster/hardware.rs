@@ -2,10 +2,10 @@
 
 use cairn_types::OsdId;
 use cairn_wire::probe::DiskSpeed;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The speed of an OSD's disk without cairn. A write counts when it is durable.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Disk {
     pub osd: OsdId,
     /// Mean latency of a 4 KiB write at depth 1, in microseconds.
@@ -45,7 +45,7 @@ impl Disk {
 }
 
 /// A network path between two processes.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Link {
     pub from: String,
     pub to: String,
@@ -54,7 +54,7 @@ pub struct Link {
 }
 
 /// The part of the hardware that sets a limit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
     Disk,
@@ -71,7 +71,7 @@ impl Part {
 }
 
 /// The highest rate that a load can reach.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Bound {
     pub ops_per_s: f64,
     /// The part that takes most of the time, or that is saturated first.

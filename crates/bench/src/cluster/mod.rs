@@ -3,14 +3,18 @@
 
 mod hardware;
 mod machines;
+mod page;
+mod pools;
 mod recovered;
 mod recovery;
 mod report;
+mod study;
 mod svg;
 
 pub use recovered::print_recovered;
 
 use anyhow::{Context as _, bail};
+use cairn_admin::sentence;
 use cairn_client::bench::Work;
 use cairn_client::bench::{Load, Progress, image as workers};
 use cairn_client::image::{self, CreateOptions, Image, ORDER_DEFAULT};
@@ -23,12 +27,14 @@ use cairn_command::text::bytes;
 use cairn_files::new_file::{Existing, NewFile};
 use cairn_mon_api::{Query, Reading};
 use cairn_types::{Digest, Health, OsdId, OsdMap, Timestamp};
+use futures_util::FutureExt as _;
 use hardware::Hardware;
 use machines::{Machines, Network};
-use recovery::Target;
+use pools::Model;
+use recovery::Scenario;
 use report::{Report, Row};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::interval;
@@ -72,9 +78,9 @@ const TICK: Duration = Duration::from_millis(200);
 /// is the cluster's share of that.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Pool to use [default: the only one]
+    /// Pool to use, or with --report, whose rule and size the temporary pools get [default: the only one]
     pool: Option<String>,
-    /// Total time for all measurements except --recovery
+    /// Total time for the six loads, disks and network; each further load of --report takes a twentieth of it
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "60s")]
     duration: Duration,
     /// Size of the temporary image [default: 1GiB, or what fits into a quarter of the free space]
@@ -89,99 +95,177 @@ pub struct Args {
     /// Write the result as an SVG picture
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
+    /// Measure much more in temporary pools, and write a page, with the same data in FILE.json
+    ///
+    /// It adds rising depths, 1 to 3 replicas and a code, clients on all machines, and recovery with each
+    /// recovery_priority, which is changed meanwhile. An OSD with data of other pools is marked down only with --recovery.
+    #[arg(long, value_name = "FILE.html")]
+    report: Option<PathBuf>,
+    /// Draw an earlier run, from its page or JSON, together with this one; with two of them, nothing is measured
+    #[arg(long, value_name = "FILE", requires = "report")]
+    compare: Vec<PathBuf>,
 }
 
-/// Runs the benchmark. Returns its report as text and as a document.
-pub fn run(options: &ClientOptions, args: &Args) -> anyhow::Result<(String, impl serde::Serialize + use<>)> {
+/// The result of a run.
+pub struct Outcome {
+    pub text: String,
+    pub document: serde_json::Value,
+    /// The steps that have failed. The results of the others are there.
+    pub failures: Vec<String>,
+}
+
+/// Runs the benchmark.
+pub fn run(options: impl FnOnce() -> anyhow::Result<ClientOptions>, args: &Args) -> anyhow::Result<Outcome> {
     if args.duration < TIME_MIN {
         bail!("--duration {:?} is too short: it must be at least {TIME_MIN:?}", args.duration);
     }
-    // Find out whether the file can be written before the measurement, which takes a minute.
-    let picture = args.svg.as_deref().map(NewFile::create).transpose()?;
-    let report = block_on(measure(options, args))?;
-    if let Some(picture) = picture {
-        picture.file().write_all(svg::draw(&report).as_bytes())?;
-        picture.publish(Existing::Replace)?;
+    let earlier = args.compare.iter().map(|path| page::read(path)).collect::<Result<Vec<_>, _>>()?;
+    let json = args.report.as_deref().filter(|_| earlier.len() < 2).map(|path| path.with_extension("json"));
+    if json.is_some() && json == args.report || earlier.len() > 2 {
+        bail!("give --report a name that ends with .html, and --compare at most twice");
     }
-    Ok((report.as_text(), report))
+    // Find out whether the files can be written before the measurement, which takes minutes.
+    let create = |path: &Option<PathBuf>| path.as_deref().map(NewFile::create).transpose();
+    let files = [create(&args.svg)?, create(&args.report)?, create(&json)?];
+    let new = if earlier.len() < 2 { Some(block_on(measure(&options()?, args))?) } else { None };
+    let runs: Vec<&Report> = new.iter().chain(&earlier).collect();
+    let texts = [svg::draw(runs[0]), page::draw(&runs)?, serde_json::to_string_pretty(runs[0])?];
+    for (file, text) in files.into_iter().zip(texts).filter_map(|(file, text)| Some((file?, text))) {
+        file.file().write_all(text.as_bytes())?;
+        file.publish(Existing::Replace)?;
+    }
+    let written: Vec<_> =
+        args.report.iter().chain(&json).map(|path| Path::display(path).to_string()).collect();
+    let mut text = new.as_ref().map(Report::as_text).unwrap_or_default();
+    if !written.is_empty() {
+        text += &format!("\nWrote {}.", written.join(" and "));
+    }
+    Ok(Outcome {
+        text,
+        document: serde_json::to_value(runs[0])?,
+        failures: new.map(|it| it.failures).unwrap_or_default(),
+    })
 }
 
 async fn measure(options: &ClientOptions, args: &Args) -> anyhow::Result<Report> {
     let client = Client::connect(options).await?;
-    let map = client.refresh().await?;
-    let pool = pool(&client, &map, args.pool.as_deref()).await?;
-    let (health, digest) = state(&client).await?;
+    let (map, (health, digest)) = (client.refresh().await?, state(&client).await?);
     if args.recovery {
         recovery::check(&health, &map)?;
     }
-    let osds: Vec<OsdId> =
-        map.osds.iter().filter(|(_, info)| info.up && info.is_in()).map(|(osd, _)| *osd).collect();
-    let (_, info) = map.pool_by_name(pool.pool_name()).context("the pool has just been removed")?;
-    let image_bytes = image_size(args.image_size, &digest, &osds, info.size)?;
-    let mut report = Report {
-        version: env!("CARGO_PKG_VERSION"),
-        time: Timestamp(now_ms()),
-        fsid: map.fsid,
-        health: health.status.to_string(),
-        pool: report::Pool {
-            name: info.name.clone(),
-            size: info.size,
-            min_size: info.min_size,
-            pg_num: info.pg_num,
-            osds: osds.len(),
-            image_bytes,
-        },
-        rows: Vec::new(),
-        disks: Vec::new(),
-        network: Vec::new(),
-        recovery: None,
-        notes: Vec::new(),
+    let named = match args.report {
+        Some(_)
+            if args.pool.is_none() && map.pools.values().all(|pool| pool.name.starts_with(pools::MAIN)) =>
+        {
+            None
+        }
+        _ => Some(pool(&client, &map, args.pool.as_deref()).await?),
     };
+    let model = Model::of(&map, named.as_ref().and_then(|pool| map.pools.get(&pool.id())))?;
+    // From here on, a signal must not end the process before it has cleaned up.
+    let stop = unless_asked_to(std::future::pending::<anyhow::Result<()>>());
+    let mut stop = std::pin::pin!(stop);
+    if let Some(Err(error)) = (&mut stop).now_or_never() {
+        return Err(error);
+    }
+    let pool = match named.filter(|_| args.report.is_none()) {
+        Some(pool) => pool,
+        None => pools::create(&client, pools::MAIN, model.clone()).await?,
+    };
+    let prepared = tokio::select! {
+        prepared = prepare(options, args, &pool, &health, &digest) => prepared,
+        Err(error) = &mut stop => Err(error),
+    };
+    let (mut report, machines, image) = match prepared {
+        Ok(prepared) => prepared,
+        Err(error) if args.report.is_none() || is_of_another_run(&pool).await => return Err(error),
+        Err(error) => return pools::remove_all(&client, None).await.and(Err(error)),
+    };
+    let bar = bar("measuring", "ms");
+    if args.report.is_none() {
+        bar.set_length(args.duration.as_millis() as u64);
+    }
+    let (duration, span) = (args.duration, report.pool.image_bytes);
+    let mut run =
+        Run { pool: &pool, image: &image, machines, duration, span, bar: &bar, may_have_no_up: false };
+    let interrupted = tokio::select! {
+        () = run.all(args, &model, &mut report) => None,
+        Err(error) = stop => Some(error),
+        never = show_time(&bar) => never,
+    };
+    bar.set_message("cleaning up");
+    let mut errors = Vec::from_iter(interrupted);
+    if run.may_have_no_up {
+        errors.extend(recovery::clean_up(&client).await.err());
+    }
+    if args.report.is_some() {
+        errors.extend(study::set_priority(&client, map.background.recovery).await.err());
+        errors.extend(pools::remove_all(&client, None).await.err());
+    } else {
+        let advice = format!(
+            "cannot remove the temporary image; do so with `cairn image rm {}/{IMAGE}`",
+            pool.pool_name()
+        );
+        let removed = async { image.close().await.and(image::remove(&pool, IMAGE, |_, _| {}).await) };
+        errors.extend(removed.await.context(advice).err());
+    }
+    bar.finish_and_clear();
+    report.failures.extend(errors.iter().map(sentence));
+    if report.rows.is_empty() {
+        bail!("{}", report.failures.join("; "));
+    }
+    Ok(report)
+}
+
+async fn is_of_another_run(pool: &Pool) -> bool {
+    let Ok(id) = image::id_of(pool, IMAGE).await else { return false };
+    matches!(image::locker(pool, &id).await, Ok(Some(session)) if session != pool.client().session())
+}
+
+/// Connects to the OSDs of a pool, and creates the image there.
+async fn prepare(
+    options: &ClientOptions,
+    args: &Args,
+    pool: &Pool,
+    health: &Health,
+    digest: &Digest,
+) -> anyhow::Result<(Report, Machines, Image<Pool>)> {
+    let map = pool.client().refresh().await?;
+    let osds: Vec<OsdId> = pools::pgs_by_osd(&map, pool.id())?.into_keys().collect();
+    let info = map.pools.get(&pool.id()).context("the pool has just been removed")?;
+    let image_bytes = image_size(args.image_size, digest, &osds, info.size)?;
+    let cairn_types::Pool { size, min_size, pg_num, .. } = *info;
+    let described =
+        report::Pool { name: info.name.clone(), size, min_size, pg_num, osds: osds.len(), image_bytes };
+    let mut report = Report::new(map.fsid, Timestamp(now_ms()), health.status.to_string(), described);
     if !health.checks.is_empty() {
         report.notes.push(format!("The cluster was {} during the measurement.", health.status));
     }
+    if args.report.is_some() {
+        pools::wait_until_clean(pool).await?;
+        study::describe(pool.client(), &osds, &mut report).await?;
+    } else if image::limits(pool, None).await?.values().any(|limit| *limit > 0) {
+        report.notes.push("The pool's limits hold the load back; --report measures without them.".to_owned());
+    }
     let machines = Machines::connect(options, &osds).await?;
-    let image = image::begin(&pool, IMAGE, CreateOptions { size: image_bytes, order: ORDER_DEFAULT }).await;
+    let image = image::begin(pool, IMAGE, CreateOptions { size: image_bytes, order: ORDER_DEFAULT }).await;
     let image =
         image.with_context(|| format!("cannot create the temporary image {}/{IMAGE}", pool.pool_name()))?;
-    let bar = bar("measuring", "ms");
-    bar.set_length(args.duration.as_millis() as u64);
-    let run = Run {
-        client: &client,
-        image: &image,
-        machines,
-        duration: args.duration,
-        span: image_bytes,
-        bar: &bar,
-    };
-    let measured = unless_asked_to(run.all(args.recovery, &mut report)).await;
-    bar.set_message("removing the image");
-    let cleaned = if args.recovery { recovery::clean_up(&client).await } else { Ok(()) };
-    if let (Err(_), Err(error)) = (&measured, &cleaned) {
-        // Only the first error is returned, but this one tells the user what is left to do.
-        eprintln!("cairn: {error:#}");
+    Ok((report, machines, image))
+}
+
+async fn show_time(bar: &progress::Progress) -> Option<anyhow::Error> {
+    let (since, mut tick) = (Instant::now(), interval(TICK));
+    loop {
+        tick.tick().await;
+        bar.set_position(since.elapsed().as_millis() as u64);
     }
-    let removed = async {
-        image.close().await?;
-        image::remove(&pool, IMAGE, |_, _| {}).await
-    };
-    let removed = removed.await;
-    bar.finish_and_clear();
-    if let Err(error) = &removed {
-        let name = pool.pool_name();
-        eprintln!(
-            "cairn: cannot remove the temporary image ({error}); remove it with `cairn image rm {name}/{IMAGE}`"
-        );
-    }
-    measured?;
-    cleaned?;
-    removed?;
-    Ok(report)
 }
 
 /// The pool with this name, or the only pool if no name is given.
 async fn pool(client: &Client, map: &OsdMap, name: Option<&str>) -> anyhow::Result<Pool> {
-    let names: Vec<&str> = map.pools.values().map(|pool| &*pool.name).collect();
+    let own = |name: &&str| name.starts_with(pools::MAIN);
+    let names: Vec<&str> = map.pools.values().map(|pool| &*pool.name).filter(|name| !own(name)).collect();
     let name = match (name, &names[..]) {
         (Some(name), _) => name,
         (None, [only]) => only,
@@ -222,78 +306,111 @@ fn image_size(asked: Option<u64>, digest: &Digest, osds: &[OsdId], copies: u8) -
 
 /// State that the measurements share.
 struct Run<'a> {
-    client: &'a Client,
+    pool: &'a Pool,
     image: &'a Image<Pool>,
     machines: Machines,
     duration: Duration,
     /// Bytes at the start of the image that have been written.
     span: u64,
     bar: &'a progress::Progress,
+    /// Whether this run may have left the flag noup set.
+    may_have_no_up: bool,
+}
+
+/// Notes the failure of a step, so that the others go on.
+fn keep(report: &mut Report, step: &str, outcome: anyhow::Result<()>) {
+    report.failures.extend(outcome.err().map(|error| format!("{step}: {}", sentence(&error))));
 }
 
 impl Run<'_> {
-    async fn all(mut self, with_recovery: bool, report: &mut Report) -> anyhow::Result<()> {
-        let (bar, since) = (self.bar, Instant::now());
-        let measuring = self.measure(with_recovery, report);
-        let mut measuring = std::pin::pin!(measuring);
-        let mut tick = interval(TICK);
-        loop {
-            tokio::select! {
-                measured = &mut measuring => return measured,
-                _ = tick.tick() => bar.set_position(since.elapsed().as_millis() as u64),
-            }
+    async fn all(&mut self, args: &Args, model: &Model, report: &mut Report) {
+        let outcome = self.loads(report).await;
+        keep(report, "loads", outcome);
+        if report.rows.is_empty() {
+            return;
         }
+        let outcome = self.hardware(report).await;
+        keep(report, "disks and network", outcome);
+        if args.report.is_none() {
+            let outcome = if args.recovery { self.catch_up(report).await } else { Ok(()) };
+            return keep(report, "recovery", outcome);
+        }
+        let outcome = self.depths(report).await;
+        keep(report, "rising depths", outcome);
+        for size in [Some(1), Some(2), Some(3), None] {
+            let outcome = self.redundancy(model, size, report).await;
+            keep(
+                report,
+                &size.map_or("a code".to_owned(), |size| text::counted(size.into(), "replica")),
+                outcome,
+            );
+        }
+        let outcome = self.timelines(args.recovery, report).await;
+        keep(report, "recovery", outcome);
+        let outcome = self.together(report).await;
+        keep(report, "clients on all machines", outcome);
     }
 
-    async fn measure(&mut self, with_recovery: bool, report: &mut Report) -> anyhow::Result<()> {
+    async fn loads(&mut self, report: &mut Report) -> anyhow::Result<()> {
         // Write the image first, since the other rows read from it.
-        let (fill, others) = (ROWS[4], [0, 1, 2, 3, 5].map(|at| ROWS[at]));
-        let filled = self.row(fill, report).await?;
-        self.span = self.span.min(filled.ops * LARGE);
-        self.bar.set_message("disks and network");
-        let time = self.duration / MACHINES_SHARE;
-        let (disks, errors) = self.machines.disks(time).await;
-        report.notes.extend(errors.iter().map(|error| format!("A disk was not measured: {error}.")));
-        let Network { to_osds, to_all_bytes_per_s, between } = self.machines.network(time).await?;
-        let mut rows = Vec::new();
-        for row in others {
-            rows.push(self.row(row, report).await?);
-        }
-        rows.insert(4, filled);
-        report.network = [&to_osds[..], &between].concat();
-        let (copies, osds) = (report.pool.size, report.pool.osds);
-        let hardware = Hardware { copies, osds, disks, to_osds, to_all_bytes_per_s, between };
-        for (row, (work, block_len, depth)) in rows.iter_mut().zip(ROWS) {
-            row.hardware = hardware.bound(matches!(work, Work::Write | Work::RandomWrite), block_len, depth);
-        }
-        (report.rows, report.disks) = (rows, hardware.disks);
-        if with_recovery {
-            self.bar.set_message("recovery");
-            report.recovery = Some(self.recovery().await?);
+        for at in [4, 0, 1, 2, 3, 5] {
+            let row = self.row(self.image, self.span, ROWS[at], ROW_SHARE, report).await?;
+            if report.rows.is_empty() {
+                self.span = self.span.min(row.ops * LARGE);
+            }
+            report.rows.insert(at.min(report.rows.len()), row);
         }
         Ok(())
     }
 
+    async fn hardware(&mut self, report: &mut Report) -> anyhow::Result<()> {
+        self.bar.set_message("disks and network");
+        let time = self.duration / MACHINES_SHARE;
+        let (disks, errors) = self.machines.disks(time).await;
+        report.notes.extend(errors.iter().map(|error| format!("A disk was not measured: {error}.")));
+        report.disks.clone_from(&disks);
+        let Network { to_osds, to_all_bytes_per_s, between } = self.machines.network(time).await?;
+        report.network = [&to_osds[..], &between].concat();
+        let (copies, osds) = (report.pool.size, report.pool.osds);
+        let hardware = Hardware { copies, osds, disks, to_osds, to_all_bytes_per_s, between };
+        for row in &mut report.rows {
+            row.hardware = hardware.bound(row.work.ends_with("write"), row.block_len, row.depth);
+            let rate = row.ops_per_s;
+            if row.hardware.take_if(|bound| bound.ops_per_s < rate).is_some() {
+                report.notes.push(format!(
+                    "{} {} at depth {} has no limit: it was faster than the hardware alone, because of a cache or of other load.",
+                    row.work,
+                    text::size(row.block_len),
+                    row.depth
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a load for `1/share` of the whole time on the first `span` bytes of an image.
     async fn row(
         &mut self,
+        image: &Image<Pool>,
+        span: u64,
         (work, block_len, depth): (Work, u64, u16),
+        share: u32,
         report: &mut Report,
     ) -> anyhow::Result<Row> {
         let name = crate::name(work);
         self.bar.set_message(format!("{name} {}, depth {depth}", text::size(block_len)));
-        let duration = self.duration / ROW_SHARE;
-        let load =
-            Load { work, block_len, depth, span: self.span, seed: now_ms(), ops_max: u64::MAX, duration };
+        let duration = self.duration / share;
+        let load = Load { work, block_len, depth, span, seed: now_ms(), ops_max: u64::MAX, duration };
         let before = self.machines.usage().await?;
-        let measured = workers::run(self.image, load, Arc::new(Progress::default())).await?;
+        let measured = workers::run(image, load, Arc::new(Progress::default())).await?;
         let usage = self.machines.usage().await?.since(&before);
         let (ops, seconds) = (measured.ops(), measured.elapsed.as_secs_f64());
         // An operation on the image is one operation on an object, since block sizes divide the object size.
         // The load that fills the image also marks each object in the object map.
         let marks =
-            if work == Work::Write { self.span.min(ops * block_len).div_ceil(1 << ORDER_DEFAULT) } else { 0 };
+            if work == Work::Write { span.min(ops * block_len).div_ceil(1 << ORDER_DEFAULT) } else { 0 };
         let others = usage.ops.saturating_sub(ops + marks);
-        if others > ops / OTHERS_SHARE + 10 {
+        if others > ops / OTHERS_SHARE + 10 && share == ROW_SHARE {
             report.notes.push(format!(
                 "During {name} {} at depth {depth}, other clients did {:.0} operations/s. The CPU time includes theirs.",
                 text::size(block_len),
@@ -301,7 +418,7 @@ impl Run<'_> {
             ));
         }
         Ok(Row {
-            work: name,
+            work: name.to_owned(),
             block_len,
             depth,
             ops,
@@ -316,16 +433,21 @@ impl Run<'_> {
         })
     }
 
-    /// Measures the recovery of the OSD that has the most groups.
-    async fn recovery(&mut self) -> anyhow::Result<report::Recovery> {
-        let (health, digest) = state(self.client).await?;
-        let map = self.client.refresh().await?;
-        recovery::check(&health, &map)?;
-        let up = digest.osds.iter().filter(|(osd, _)| map.is_up(**osd));
-        let (osd, _) = up.max_by_key(|(_, stat)| stat.pgs).context("no OSD has reported")?;
-        let Run { client, image, span, .. } = *self;
-        let target = Target { client, image, span, object_len: 1 << ORDER_DEFAULT, osd: *osd };
-        recovery::measure(&target, &mut self.machines).await
+    /// The OSD with the most PGs of the pool.
+    async fn busiest_osd(&self) -> anyhow::Result<OsdId> {
+        let pgs = pools::pgs_by_osd(&*self.pool.client().refresh().await?, self.pool.id())?;
+        Ok(pgs.into_iter().max_by_key(|(_, pgs)| *pgs).context("no OSD of the pool is up")?.0)
+    }
+
+    async fn catch_up(&mut self, report: &mut Report) -> anyhow::Result<()> {
+        self.bar.set_message("recovery");
+        let Run { pool, image, span, .. } = *self;
+        recovery::check(&pool.client().mon().health().await?, &*pool.client().refresh().await?)?;
+        let fails = Some(self.busiest_osd().await?);
+        self.may_have_no_up = true;
+        let scenario = Scenario { pool, image, span, fails, rebuilds: false, has_client: true };
+        report.recovery = recovery::measure(scenario, &mut self.machines).await?.recovery();
+        Ok(())
     }
 }
 

@@ -1,18 +1,19 @@
 //! The result of a run, as a JSON document and as text.
 
 use super::hardware::{Bound, Disk, Link};
-use cairn_client::bench::Latency;
+use cairn_client::bench::{Latency, Summary};
 use cairn_command::table::columns;
 use cairn_command::text;
-use cairn_types::{Fsid, OsdId, Timestamp};
-use serde::Serialize;
+use cairn_types::{Fsid, OsdId, RecoveryPriority, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// The whole report.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
     /// Version of this program.
-    pub version: &'static str,
+    pub version: String,
     #[serde(rename = "time_ms")]
     pub time: Timestamp,
     pub fsid: Fsid,
@@ -25,10 +26,103 @@ pub struct Report {
     pub recovery: Option<Recovery>,
     /// Notes for the reader, in sentences.
     pub notes: Vec<String>,
+    /// The steps that have failed, with the reasons.
+    #[serde(default)]
+    pub failures: Vec<String>,
+    #[serde(default)]
+    pub machines: Vec<Host>,
+    /// The settings that differ from their defaults.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// Small writes and reads at rising depths.
+    #[serde(default)]
+    pub depths: Vec<Row>,
+    #[serde(default)]
+    pub redundancy: Vec<Redundancy>,
+    #[serde(default)]
+    pub together: Vec<Together>,
+    #[serde(default)]
+    pub timelines: Vec<Timeline>,
+}
+
+/// A machine of the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Host {
+    pub name: String,
+    pub processors: u32,
+    pub memory_bytes: u64,
+    pub kernel: String,
+    /// The disks of the measured OSDs, in words.
+    pub disks: Vec<String>,
+}
+
+/// Loads in a pool with so many replicas, or with a code.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Redundancy {
+    pub name: String,
+    /// Bytes on disks for each byte stored.
+    pub space: f64,
+    pub rows: Vec<Row>,
+}
+
+/// One load on all machines at once.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Together {
+    pub work: String,
+    pub block_len: u64,
+    pub depth: u16,
+    pub machines: BTreeMap<String, Summary>,
+}
+
+/// A client and recovery over time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Timeline {
+    pub priority: RecoveryPriority,
+    pub has_client: bool,
+    pub failed_osd: Option<OsdId>,
+    pub phases: Vec<Phase>,
+    pub points: Vec<Point>,
+}
+
+impl Timeline {
+    pub fn phase(&self, name: &str) -> Option<&Phase> {
+        self.phases.iter().find(|phase| phase.name == name)
+    }
+
+    pub fn name(&self) -> String {
+        format!("{}{}", self.priority, if self.has_client { "" } else { ", no client" })
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Phase {
+    pub name: String,
+    pub begins_s: f64,
+    /// From its first recovered byte to its last, if it has any.
+    pub rates: Point,
+    pub bytes: u64,
+    pub objects: u64,
+    pub client_max_us: u64,
+}
+
+impl Phase {
+    pub const CATCH_UP: &str = "catch-up";
+    pub const REBUILD: &str = "rebuild";
+}
+
+/// The rates in a span of a timeline.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Point {
+    pub at_s: f64,
+    pub for_s: f64,
+    pub client_ops_per_s: f64,
+    /// `None` if no write was answered.
+    pub client_p99_us: Option<u64>,
+    pub recovery_bytes_per_s: f64,
 }
 
 /// The pool in which the cluster was measured.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Pool {
     pub name: String,
     pub size: u8,
@@ -40,9 +134,9 @@ pub struct Pool {
 }
 
 /// The result of one load.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Row {
-    pub work: &'static str,
+    pub work: String,
     pub block_len: u64,
     pub depth: u16,
     pub ops: u64,
@@ -68,7 +162,7 @@ impl Row {
 }
 
 /// The result of the recovery measurement.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Recovery {
     /// The OSD that had been marked down.
     pub osd: OsdId,
@@ -94,6 +188,35 @@ pub fn mb(bytes: f64) -> String {
 }
 
 impl Report {
+    pub fn new(fsid: Fsid, time: Timestamp, health: String, pool: Pool) -> Report {
+        let (rows, disks, network, recovery, notes, failures) = Default::default();
+        let (machines, settings, depths, redundancy, together, timelines) = Default::default();
+        Report {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            time,
+            fsid,
+            health,
+            pool,
+            rows,
+            disks,
+            network,
+            recovery,
+            notes,
+            failures,
+            machines,
+            settings,
+            depths,
+            redundancy,
+            together,
+            timelines,
+        }
+    }
+
+    /// The timeline beside a client with this priority.
+    pub fn timeline(&self, priority: RecoveryPriority) -> Option<&Timeline> {
+        self.timelines.iter().find(|timeline| timeline.priority == priority && timeline.has_client)
+    }
+
     /// A title line with the version, the pool and the time.
     pub fn title(&self) -> String {
         let Pool { name, size, osds, .. } = &self.pool;
@@ -118,6 +241,13 @@ impl Report {
                 let _ = writeln!(out, "Its disk wrote {} MB/s without cairn.", mb(disk.write_bytes_per_s));
             }
         }
+        if !self.timelines.is_empty() {
+            let _ = write!(
+                out,
+                "\nRebuild of an emptied replica beside 4 KiB writes at depth 1:\n{}",
+                self.rebuilds()
+            );
+        }
         if !self.notes.is_empty() {
             let _ = write!(out, "\n{}\n", self.notes.join("\n"));
         }
@@ -128,7 +258,7 @@ impl Report {
         let rows = self.rows.iter().map(|row| {
             let Latency { mean_us, p50_us, p99_us, p999_us, max_us, .. } = row.latency;
             [
-                row.work.to_owned(),
+                row.work.clone(),
                 text::size(row.block_len),
                 row.depth.to_string(),
                 number(row.ops_per_s),
@@ -165,6 +295,18 @@ impl Report {
             ">REACHED",
         ];
         columns(names, rows)
+    }
+
+    fn rebuilds(&self) -> String {
+        let rows = self.timelines.iter().filter_map(|timeline| {
+            let rates = &timeline.phase(Phase::REBUILD)?.rates;
+            let [writes, p99] = match rates.client_p99_us {
+                Some(us) => [number(rates.client_ops_per_s), us.to_string()],
+                None => ["-"; 2].map(str::to_owned),
+            };
+            Some([timeline.name(), mb(rates.recovery_bytes_per_s), writes, p99])
+        });
+        columns(["PRIORITY", ">MB/s", ">WRITES/s", ">P99 µs"], rows)
     }
 
     fn disks(&self) -> String {
@@ -223,7 +365,7 @@ pub mod tests {
             max_us: 12_000,
         };
         let row = Row {
-            work: "randwrite",
+            work: "randwrite".into(),
             block_len: 4096,
             depth: 1,
             ops: 10_000,
@@ -236,7 +378,8 @@ pub mod tests {
             busy: 0.876,
             hardware: Some(Bound { ops_per_s: 2_500.0, by: Part::Disk }),
         };
-        let unknown = Row { work: "read", block_len: 1 << 20, depth: 16, hardware: None, ..row.clone() };
+        let unknown =
+            Row { work: "read".into(), block_len: 1 << 20, depth: 16, hardware: None, ..row.clone() };
         let disk = Disk {
             osd: OsdId(0),
             write_us: 98.5,
@@ -257,24 +400,17 @@ pub mod tests {
             writes_per_s: 700.0,
             write_max_us: 180_000,
         };
+        let pool =
+            Pool { name: "vms <&>".into(), size: 3, min_size: 2, pg_num: 32, osds: 3, image_bytes: 1 << 30 };
         Report {
-            version: "0.1.0",
-            time: Timestamp(1_763_698_101_807),
-            fsid: Fsid([1; 16]),
-            health: "HEALTH_OK".into(),
-            pool: Pool {
-                name: "vms <&>".into(),
-                size: 3,
-                min_size: 2,
-                pg_num: 32,
-                osds: 3,
-                image_bytes: 1 << 30,
-            },
+            version: "0.1.0".into(),
+            depths: vec![row.clone()],
             rows: vec![row, unknown],
             disks: vec![disk],
             network: vec![link],
             recovery: Some(recovery),
             notes: vec!["Something else.".into()],
+            ..Report::new(Fsid([1; 16]), Timestamp(1_763_698_101_807), "HEALTH_OK".into(), pool)
         }
     }
 

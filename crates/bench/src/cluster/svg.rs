@@ -26,7 +26,7 @@ const STYLE: &str = "text{fill:#1f2328;font-family:system-ui,sans-serif;font-siz
 @media (prefers-color-scheme:dark){text{fill:#e6e9ec}.small{fill:#a3adb8}.paper{fill:#14181d}.most{fill:#2b3540}\
 .reached{fill:#6db1e0}.grid{stroke:#303942}.spread,.usual{stroke:#d9b44a}.median{fill:#ffffff}}";
 
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
@@ -43,7 +43,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Microseconds in the unit that reads best.
-fn time(us: f64) -> String {
+pub(super) fn time(us: f64) -> String {
     match us {
         us if us < 1e3 => format!("{us:.0} µs"),
         us if us < 1e6 => format!("{} ms", number(us / 1e3)),
@@ -51,7 +51,7 @@ fn time(us: f64) -> String {
     }
 }
 
-fn grouped(value: f64) -> String {
+pub(super) fn grouped(value: f64) -> String {
     let digits = number(value);
     let whole = digits.split('.').next().unwrap_or_default().len();
     let mut out = String::new();
@@ -65,14 +65,14 @@ fn grouped(value: f64) -> String {
 }
 
 /// The rate of a row: operations per second, or MB/s for large blocks.
-fn rate(row: &Row, ops_per_s: f64) -> String {
+pub(super) fn rate(row: &Row, ops_per_s: f64) -> String {
     match row.block_len {
         0..=65_536 => format!("{}/s", grouped(ops_per_s)),
         len => format!("{} MB/s", grouped(ops_per_s * len as f64 / 1e6)),
     }
 }
 
-fn what(work: &str) -> &str {
+pub(super) fn what(work: &str) -> &str {
     match work {
         "randwrite" => "random writes",
         "randread" => "random reads",
@@ -157,7 +157,7 @@ pub fn draw(report: &Report) -> String {
 }
 
 fn load(picture: &mut Picture, row: &Row, top: f64, x_of: &impl Fn(f64) -> f64) {
-    let name = format!("{} {}, depth {}", text::size(row.block_len), what(row.work), row.depth);
+    let name = format!("{} {}, depth {}", text::size(row.block_len), what(&row.work), row.depth);
     let cpu = time(row.osds_cpu_us + row.client_cpu_us);
     let figures = format!("{}, CPU {cpu} each, {:.0} % busy", rate(row, row.ops_per_s), row.busy * 100.0);
     picture.text(MARGIN, top + 12.0, "", &name);

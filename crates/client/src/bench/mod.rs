@@ -5,7 +5,7 @@ pub mod objects;
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ const LATENCY_DIGITS: u8 = 3;
 const LATENCY_MAX_US: u64 = 3_600_000_000;
 
 /// Kind of load.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
     /// Writes blocks in order, and starts again from the first.
@@ -61,10 +61,12 @@ pub struct Progress {
     pub done: AtomicU64,
     /// Set it to start no further operation.
     pub is_over: AtomicBool,
+    /// If there is a histogram, it gets each latency, too. Its owner may empty it while the load runs.
+    pub recent: std::sync::OnceLock<parking_lot::Mutex<Histogram<u64>>>,
 }
 
 /// Distribution of latencies from call to reply, in microseconds.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Latency {
     /// Arithmetic mean.
     pub mean_us: f64,
@@ -83,7 +85,7 @@ pub struct Latency {
 }
 
 /// The figures of a load, as commands print them.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Summary {
     /// Number of completed operations.
     pub ops: u64,
@@ -200,13 +202,16 @@ async fn work<T: Target>(job: Arc<Job<T>>) -> Result<Histogram<u64>, T::Error> {
         } else {
             job.target.write(offset, job.data.clone()).await?;
         }
-        latencies.saturating_record(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX).max(1));
+        let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
+        latencies.saturating_record(took_us);
+        job.progress.recent.get().into_iter().for_each(|recent| recent.lock().saturating_record(took_us));
         job.progress.done.fetch_add(1, Relaxed);
     }
     Ok(latencies)
 }
 
-fn histogram() -> Histogram<u64> {
+/// An empty histogram of latencies in microseconds.
+pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX_US, LATENCY_DIGITS).expect("the bounds are in order")
 }
 

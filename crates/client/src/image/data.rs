@@ -41,17 +41,13 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Reads an object; `None` if it does not exist.
-    async fn read_object(&self, object: &str, op: OpKind) -> Result<Option<OpAnswer>, ImageError> {
-        self.read_object_at(object, self.version(), op).await
-    }
-
     pub async fn read_object_at(
         &self,
         object: &str,
         at: At,
         op: OpKind,
     ) -> Result<Option<OpAnswer>, ImageError> {
-        self.read_object_with(object, at, vec![op.into()]).await
+        self.read_object_with(object, at, vec![op.into()], OpFlags::default()).await
     }
 
     pub async fn read_object_with(
@@ -59,8 +55,9 @@ impl<I: ObjectIo> Inner<I> {
         object: &str,
         at: At,
         ops: Vec<Op>,
+        flags: OpFlags,
     ) -> Result<Option<OpAnswer>, ImageError> {
-        match self.data.operate_at(object, at, ops, Payload::none(), OpFlags::default()).await {
+        match self.data.operate_at(object, at, ops, Payload::none(), flags).await {
             Ok(answer) => Ok(Some(answer)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) if error.code() == Some(ErrorCode::NODATA) => {
@@ -142,11 +139,11 @@ impl<I: ObjectIo> Inner<I> {
         }
     }
 
-    pub async fn read_extent(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
-        self.with_one_parent(|| self.read_extent_once(extent)).await
+    pub async fn read_extent(&self, extent: Extent, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
+        self.with_one_parent(|| self.read_extent_once(extent, flags)).await
     }
 
-    async fn read_extent_once(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
+    async fn read_extent_once(&self, extent: Extent, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
         let Extent { object, offset, len, .. } = extent;
         let (mut is_in_parent, mut asks_for_gaps) = (self.is_absent(object), false);
         if self.has_gaps() && !is_in_parent && self.parent_of(object).is_some() {
@@ -158,11 +155,14 @@ impl<I: ObjectIo> Inner<I> {
             None
         } else if asks_for_gaps {
             // Boxed, so that the future of each read stays small.
-            Box::pin(self.read_around_gaps(extent)).await?
+            Box::pin(self.read_around_gaps(extent, flags)).await?
         } else {
             let name = data_object(&self.object_prefix, object);
-            match self.read_object(&name, OpKind::Read { offset, len }).await {
-                Err(error) if error.is_gap() => Box::pin(self.read_around_gaps(extent)).await?,
+            match self
+                .read_object_with(&name, self.version(), vec![OpKind::Read { offset, len }.into()], flags)
+                .await
+            {
+                Err(error) if error.is_gap() => Box::pin(self.read_around_gaps(extent, flags)).await?,
                 Err(error) => return Err(error),
                 Ok(Some(answer)) => {
                     self.verify_object(object, Some(answer.user_version)).await?;
@@ -173,7 +173,7 @@ impl<I: ObjectIo> Inner<I> {
         };
         match own {
             Some(pieces) => Ok(pieces),
-            None => self.read_parent(extent, None).await,
+            None => self.read_parent(extent, None, flags).await,
         }
     }
 
@@ -191,14 +191,19 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// What an extent shows where its object has nothing. That was found in this `version`, or it does not exist.
-    pub async fn read_parent(&self, extent: Extent, version: Option<u64>) -> Result<Vec<Piece>, ImageError> {
+    pub async fn read_parent(
+        &self,
+        extent: Extent,
+        version: Option<u64>,
+        flags: OpFlags,
+    ) -> Result<Vec<Piece>, ImageError> {
         let shown = self.parent_of(extent.object).filter(|(_, covered)| extent.offset < *covered);
         let Some((parent, covered)) = shown else {
             self.verify_object(extent.object, version).await?;
             return Ok(vec![Piece::Zero(extent.len)]);
         };
         let len = extent.len.min(covered - extent.offset);
-        let read = parent.read(extent.object * self.layout.object_len() + extent.offset, len);
+        let read = parent.read(extent.object * self.layout.object_len() + extent.offset, len, flags);
         let (read, checked) = join(read, self.check_parent(extent.object, version)).await;
         let mut pieces = checked.and(read)?;
         pieces.extend((len < extent.len).then(|| Piece::Zero(extent.len - len)));
@@ -222,7 +227,7 @@ impl<I: ObjectIo> Inner<I> {
         let object = data_object(&self.object_prefix, extent.object);
         let found = match self.state_in(known, extent.object) {
             NONE => None,
-            _ => self.read_object(&object, OpKind::Stat).await?,
+            _ => self.read_object_at(&object, self.version(), OpKind::Stat).await?,
         };
         match found {
             Some(_) => Ok(vec![(extent.len, true)]),
@@ -390,12 +395,12 @@ impl<I: ObjectIo> Inner<I> {
 }
 
 impl<I: ObjectIo> ParentLink<I> {
-    fn read(&self, offset: u64, len: u64) -> Nested<'_, Vec<Piece>> {
+    fn read(&self, offset: u64, len: u64, flags: OpFlags) -> Nested<'_, Vec<Piece>> {
         Box::pin(async move {
             if let Some(source) =
                 std::iter::successors(self.passes(offset, len), |link| link.passes(offset, len)).last()
             {
-                match source.image.read(offset, len).await {
+                match source.image.read_with(offset, len, flags).await {
                     // An ancestor in between may have been flattened. It has to find that out itself.
                     Err(
                         ImageError::SnapRemoved { .. }
@@ -405,7 +410,7 @@ impl<I: ObjectIo> ParentLink<I> {
                     read => return read,
                 }
             }
-            self.image.read(offset, len).await
+            self.image.read_with(offset, len, flags).await
         })
     }
 

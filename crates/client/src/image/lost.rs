@@ -218,7 +218,8 @@ impl<I: ObjectIo> Image<I> {
             Err(ImageError::Op(error)) => error.code() == Some(ErrorCode::IO),
             _ => false,
         };
-        let read = self.read(offset, len).await;
+        self.inner.admit(false, len).await;
+        let read = self.read_with(offset, len, OpFlags::BACKGROUND).await;
         if !is_unreadable(&read) {
             return read;
         }

@@ -26,6 +26,7 @@
 //! | import, export and copies of whole images | `transfer` |
 //! | the one moment that a copy shows | `moment`, with `temporary` and `unwritten` |
 //! | what `rbd image-meta` sets | `metadata` |
+//! | limits of operations and bytes per second | `limits` |
 //! | differences between snapshots, and the space that they take | `diff` |
 //! | whether an image without snapshots has changed | `revision` |
 //! | streams in the formats of RBD | `stream` |
@@ -49,6 +50,7 @@ mod holes;
 mod in_use;
 mod layout;
 mod lease;
+mod limits;
 mod lock;
 mod lost;
 mod metadata;
@@ -85,6 +87,7 @@ pub use gaps::{complete_clones, completion_bytes, partial_clones};
 pub use holes::{accept_loss, accepted_loss, images_with, restore_names};
 pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
+pub use limits::{LIMITS, Limits, limits, set_limits};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, ObjectLens, is_header, is_part_of_image, lost_parts, lost_snapshots};
 pub use metadata::{Metadata, metadata, set_metadata};
@@ -261,6 +264,7 @@ struct Inner<I: ObjectIo> {
     served: tokio::sync::Mutex<VecDeque<(AskId, Task, Bytes)>>,
     awaited: rbd_peers::Awaited,
     lock: ImageLock,
+    throttle: Arc<limits::Throttle>,
     /// Watch on the header; not set if the image is open for reading only.
     watch: OnceLock<Watch>,
     /// Watch on the name, by which a reader is known.
@@ -472,6 +476,7 @@ impl<I: ObjectIo> Image<I> {
                 served: tokio::sync::Mutex::default(),
                 awaited: rbd_peers::Awaited::default(),
                 lock: ImageLock::new(policy),
+                throttle: Arc::default(),
                 watch: OnceLock::new(),
                 announcement: parking_lot::Mutex::default(),
             }),
@@ -555,14 +560,20 @@ impl<I: ObjectIo> Image<I> {
     /// # Errors
     /// If the range is outside the image, or an operation fails.
     pub async fn read(&self, offset: u64, len: u64) -> Result<Vec<Piece>, ImageError> {
+        self.inner.admit(false, len).await;
+        self.read_with(offset, len, OpFlags::default()).await
+    }
+
+    /// Reads whatever the limits say.
+    async fn read_with(&self, offset: u64, len: u64, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
         let inner = &*self.inner;
         inner.usable()?;
         inner.check_range(offset, len)?;
         let mut extents = inner.layout.extents(offset, len);
         let (Some(first), second) = (extents.next(), extents.next()) else { return Ok(Vec::new()) };
-        let Some(second) = second else { return inner.read_extent(first).await };
+        let Some(second) = second else { return inner.read_extent(first, flags).await };
         let all = [first, second].into_iter().chain(extents);
-        let parts: Vec<Vec<Piece>> = iter(all.map(|extent| inner.read_extent(extent)))
+        let parts: Vec<Vec<Piece>> = iter(all.map(|extent| inner.read_extent(extent, flags)))
             .buffered(OBJECTS_AT_A_TIME)
             .try_collect()
             .await?;
@@ -578,21 +589,22 @@ impl<I: ObjectIo> Image<I> {
     }
 
     /// Writes a part of an import or a restore. With erasure coding, a long one goes straight to shards: it takes
-    /// longer than [`Image::write`], and a third of the disks' bandwidth.
+    /// longer than [`Image::write`], and a third of the disks' bandwidth. It yields to the I/O of guests.
     ///
     /// # Errors
     /// As [`Image::write`].
     pub async fn write_bulk(&self, offset: u64, data: Bytes) -> Result<(), ImageError> {
         /// Shorter writes are cheaper to fold together.
         const LEN_MIN: usize = 256 << 10;
-        let flags = if data.len() >= LEN_MIN { OpFlags::BULK } else { OpFlags::default() };
-        self.write_with(offset, data, flags).await
+        let bulk = if data.len() >= LEN_MIN { OpFlags::BULK } else { OpFlags::default() };
+        self.write_with(offset, data, OpFlags(bulk.0 | OpFlags::BACKGROUND.0)).await
     }
 
     async fn write_with(&self, offset: u64, data: Bytes, flags: OpFlags) -> Result<(), ImageError> {
         let inner = &*self.inner;
         inner.writable()?;
         inner.check_range(offset, data.len() as u64)?;
+        inner.admit(true, data.len() as u64).await;
         let _held = inner.held_for_use().await?;
         inner
             .edit_range(offset, data.len() as u64, false, |extent| {
@@ -609,6 +621,7 @@ impl<I: ObjectIo> Image<I> {
         let inner = &*self.inner;
         inner.writable()?;
         inner.check_range(offset, len)?;
+        inner.admit(true, 0).await;
         let _held = inner.held_for_use().await?;
         inner.edit_range(offset, len, true, |_| Edit::Discard).await
     }
@@ -926,6 +939,7 @@ impl<I: ObjectIo> WatchHandler for HeaderWatcher<I> {
             notice::Notice::HeaderUpdate => self.spawn(|image| async move {
                 // Acknowledged only after the new size is in effect, so that the client that resized knows
                 // that all others use it.
+                image.throttle.outdate();
                 if let Err(error) = image.refresh().await {
                     tracing::warn!(image = image.name, %error, "cannot reread the header");
                 }

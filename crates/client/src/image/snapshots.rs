@@ -119,7 +119,7 @@ pub async fn next_newer(
 }
 
 /// Tells the clients of an image that its header has changed.
-async fn tell(io: &impl ObjectIo, header: &str) {
+pub(super) async fn tell(io: &impl ObjectIo, header: &str) {
     let payload = Notice::HeaderUpdate.encode(io.client_id());
     // Nothing depends on it: whoever gets the lock reads the header.
     let _ = io.notify(header, payload, std::time::Duration::ZERO).await;

@@ -3,12 +3,14 @@
 
 mod balancing;
 pub mod figures;
+pub(crate) mod load;
 mod movement;
 pub mod notices;
 mod overview;
 mod pgs;
 pub mod quorum;
 mod rates;
+pub mod rbd_perf;
 pub mod schedules;
 pub mod trash;
 
@@ -17,8 +19,8 @@ pub use balancing::{Balancing, Planned, Round};
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::Request;
 use cairn_types::{
-    Digest, EntityAddr, Epoch, IoRates, Level, MgrMap, OsdCounters, OsdId, OsdMap, OsdMapIncremental,
-    OsdReport, OsdStat, PgState, PoolId, Unheard,
+    ClusterLoad, Digest, EntityAddr, Epoch, ImageKey, IoRates, Level, MgrMap, OsdCounters, OsdId, OsdMap,
+    OsdMapIncremental, OsdReport, OsdStat, PgState, PoolId, Unheard,
 };
 use movement::Progress;
 pub use overview::{Failover, Overview};
@@ -71,6 +73,8 @@ pub enum Event {
     Config(BTreeMap<String, String>),
     /// The result of [`Effect::Plan`].
     Planned(Box<Planned>),
+    /// The names that were found for an [`Effect::NameImages`].
+    ImageNames(Vec<(ImageKey, String)>),
 }
 
 /// An action for the driver.
@@ -90,6 +94,8 @@ pub enum Effect {
     Request(Request),
     /// A round to run. The next one waits for its [`Event::Planned`].
     Plan(Box<Round>),
+    /// Images whose names are to be looked up. It is repeated if there is no answer.
+    NameImages(Vec<ImageKey>),
 }
 
 /// The reason a report was rejected.
@@ -156,6 +162,7 @@ pub struct Mgr {
     groups: Pgs,
     balancer: Balancer,
     progress: Progress,
+    loads: load::Loads,
     /// The result of the last forecast, and the time of the next.
     shortages: Vec<cairn_types::Shortage>,
     forecast_at: Steady,
@@ -178,6 +185,7 @@ impl Mgr {
             groups: Pgs::default(),
             balancer: Balancer::default(),
             progress: Progress::default(),
+            loads: Default::default(),
             shortages: Vec::new(),
             forecast_at: Steady(0),
             beacon_at: Steady(0),
@@ -239,6 +247,11 @@ impl Mgr {
         now.steady > self.answered_at + OVERVIEW_LIFETIME
     }
 
+    /// Who has caused the load of the last seconds.
+    pub fn load(&self) -> &ClusterLoad {
+        self.loads.sum()
+    }
+
     /// The OSDs that have reported.
     pub fn osds(&self) -> &BTreeMap<OsdId, OsdSeen> {
         &self.osds
@@ -283,6 +296,9 @@ impl Mgr {
                 self.shortages = cairn_balance::space::shortages(map, digest).unwrap_or_default();
             }
             digest.shortages.clone_from(&self.shortages);
+            let unnamed = self.loads.tick(now, map);
+            effects.extend((!unnamed.is_empty()).then_some(Effect::NameImages(unnamed)));
+            digest.load.clone_from(self.loads.sum());
         }
     }
 
@@ -298,6 +314,7 @@ impl Mgr {
             self.overview = None;
             self.balancer.reset();
             self.progress = Progress::default();
+            self.loads = Default::default();
         }
     }
 
@@ -360,6 +377,7 @@ impl Mgr {
         };
         rates.add(now.steady, &report.counters);
         self.groups.take(now.steady, osd, report.pgs, self.osd_map.as_ref());
+        self.loads.take(now.steady, osd, report.load, self.osd_map.as_ref());
         let OsdReport { up_from, stat, counters, unheard, .. } = report;
         self.osds.insert(osd, OsdSeen { up_from, at: now.steady, stat, counters, unheard, rates });
         Ok(())
@@ -424,6 +442,10 @@ impl Core for Mgr {
             Event::Report { from, report } => self.take_report(now, from, *report).map_err(Effect::Rejected),
             Event::Planned(planned) => {
                 effects.extend(self.balancer.conclude(*planned).into_iter().map(Effect::Request));
+                Ok(())
+            }
+            Event::ImageNames(names) => {
+                self.loads.named(now.steady, names);
                 Ok(())
             }
             Event::Config(options) => {

@@ -89,6 +89,7 @@ pub(crate) fn report(osd: i32, write_ops: u64, pgs: Vec<PgReport>) -> Event {
         counters,
         pgs,
         unheard: Vec::new(),
+        load: Default::default(),
     };
     Event::Report { from: OsdId(osd), report: Box::new(report) }
 }

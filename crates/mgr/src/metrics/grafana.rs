@@ -81,6 +81,11 @@ pub fn panels() -> Vec<Panel> {
             ],
         ),
         lines(
+            "Busiest images",
+            "ops",
+            vec![(format!("topk(10, sum by (pool, image) ({IMAGE_OPS_RATE}))"), "{{pool}}/{{image}}")],
+        ),
+        lines(
             "Space",
             "bytes",
             vec![(used, "in use, with all copies"), (format!("sum({CLUSTER_TOTAL_BYTES})"), "size")],

@@ -111,6 +111,15 @@ metrics! {
     POOL_PROVISIONED_BYTES = Gauge "pool_provisioned_bytes" ["pool_id"] "Sum of the sizes of the images in a pool";
     POOL_QUOTA_BYTES = Gauge "pool_quota_bytes" ["pool_id"] "Quota of a pool in bytes; 0 for none";
     POOL_QUOTA_OBJECTS = Gauge "pool_quota_objects" ["pool_id"] "Quota of a pool in objects; 0 for none";
+    POOL_OPS_RATE = Gauge "pool_ops_per_second" ["pool_id" "direction"] "Operations on a pool: read or write";
+    POOL_BYTES_RATE = Gauge "pool_bytes_per_second" ["pool_id" "direction"] "Throughput of a pool: read or write";
+    POOL_LATENCY = Gauge "pool_latency_seconds" ["pool_id" "direction" "percentile"] "Latency of a pool at the OSDs: percentile 50 or 99";
+
+    IMAGE_OPS_RATE = Gauge "image_ops_per_second" ["pool" "namespace" "image" "direction"] "Operations on one of the 200 busiest images";
+    IMAGE_BYTES_RATE = Gauge "image_bytes_per_second" ["pool" "namespace" "image" "direction"] "Throughput of one of the 200 busiest images";
+    IMAGE_LATENCY = Gauge "image_latency_seconds" ["pool" "namespace" "image" "direction" "percentile"] "Latency of one of the 200 busiest images at the OSDs";
+    CLIENT_OPS_RATE = Gauge "client_ops_per_second" ["key" "host" "direction"] "Operations of the 100 busiest clients, by key and host";
+    CLIENT_BYTES_RATE = Gauge "client_bytes_per_second" ["key" "host" "direction"] "Throughput of the 100 busiest clients, by key and host";
 
     NODE_METADATA = Gauge "node_metadata" ["node" "address" "version" "kernel"] "1 for each machine";
     NODE_UP = Gauge "node_up" ["node"] "1 for a machine whose node agent reports, 0 after 30 s without a report";

@@ -3,13 +3,14 @@
 //! | part | module |
 //! |---|---|
 //! | names, labels and help texts | `list` |
-//! | the values, by what they are about | `storage`, `cluster`, `load` |
+//! | the values, by what they are about | `storage`, `io`, `cluster`, `load` |
 //! | the text format | `page` |
 //! | alert rules, a dashboard for Grafana | [`alerts`], [`grafana`] |
 
 pub mod alerts;
 mod cluster;
 pub mod grafana;
+mod io;
 mod list;
 mod load;
 mod page;
@@ -27,6 +28,7 @@ pub fn render(mgr: &Mgr, now: Now) -> String {
     page.add(&list::MGR_STATUS, [&format!("mgr.{}", mgr.name())], mgr.is_active());
     if let Some(map) = mgr.osd_map().filter(|_| mgr.is_active()) {
         storage::add(&mut page, mgr, map, now);
+        io::add(&mut page, map, mgr.load());
         if mgr.has_lost_monitors(now) {
             // Their last answer may have been HEALTH_OK, and nobody else is left to raise the alert.
             page.add(&list::HEALTH_STATUS, [], HealthStatus::Error as u64);

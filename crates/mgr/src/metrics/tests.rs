@@ -22,9 +22,19 @@ fn page() -> String {
     map.flags = map.flags.with(OsdFlag::NoOut, true);
     let key = AuthKey { hash: KeyHash([7; 32]), expires: Timestamp(1_800_000_000_000) };
     map.auth.insert("client.hv1".parse().unwrap(), AuthEntity::new(key, Rights::Operator));
+    map.levels.cluster = cairn_types::Level::NEWEST;
     tell(&mut mgr, 0, Event::OsdMaps { full: Some(map), increments: Vec::new() });
     let clean = PgState::ACTIVE | PgState::CLEAN;
-    tell(&mut mgr, 0, report(0, 3, vec![group(0, 10, clean), group(1, 10, PgState::PEERING)]));
+    let Event::Report { from, mut report } =
+        report(0, 3, vec![group(0, 10, clean), group(1, 10, PgState::PEERING)])
+    else {
+        unreachable!()
+    };
+    report.load = crate::core::load::tests::writes(2_000, [(1, 100)]);
+    tell(&mut mgr, 0, Event::Report { from, report });
+    crate::core::tests::handle(&mut mgr, 0, Event::Tick);
+    let image = mgr.load().images[0].key.clone();
+    tell(&mut mgr, 0, Event::ImageNames(vec![(image, "db".into())]));
     let mut health = Health::default();
     let check = HealthCheck {
         severity: Severity::Warning,
@@ -89,6 +99,9 @@ fn names_and_labels_are_those_that_operators_know() {
         "cairn_pool_metadata{pool_id=\"1\",name=\"vms\",type=\"replicated\",application=\"\"} 1.0",
         "cairn_pool_stored{pool_id=\"1\"} 2000.0",
         "cairn_pool_objects{pool_id=\"1\"} 20.0",
+        "cairn_pool_ops_per_second{pool_id=\"1\",direction=\"write\"} 50.0",
+        "cairn_image_ops_per_second{pool=\"vms\",namespace=\"\",image=\"db\",direction=\"write\"} 50.0",
+        "cairn_client_bytes_per_second{key=\"client.hv\",host=\"h\",direction=\"write\"} 204800.0",
         "cairn_cluster_total_bytes 100.0",
         "cairn_num_objects_degraded 2.0",
         "cairn_osd_flag{flag=\"noout\"} 1.0",

@@ -1,6 +1,6 @@
 //! The commands of the `ceph` program that hypervisor stacks call. Each arrives as a JSON object.
 
-use super::{Facts, Plan, Stop, auth, blocklist, hints, osds, pools, refuse, reports, xml};
+use super::{Facts, Plan, Stop, activity, auth, blocklist, hints, osds, pools, refuse, reports, xml};
 use cairn_ceph::monitor as reply;
 use cairn_mon_api::Request;
 use cairn_wire::ErrorCode;
@@ -62,6 +62,7 @@ const COMMANDS: &[Command] = &[
     Command("df", "?detail=detail", "show the space of cluster and pools", reports::df),
     Command("fsid", "", "show the id of the cluster", reports::fsid),
     Command("health", "?detail=detail", "show the health", reports::health),
+    Command("log last", "?num:Int ?level=debug|info|sec|warn|error ?channel=*|cluster|audit|cephadm", "show the end of the cluster log", activity::log),
     Command("mon dump", "", "show the monitors", reports::monitors),
     Command("osd blocklist", "?range=range blocklistop=add|rm addr:EntityAddr ?expire:Float", "fence a client", blocklist::change),
     Command("osd blocklist ls", "", "show the fenced clients", blocklist::list),
@@ -69,6 +70,7 @@ const COMMANDS: &[Command] = &[
     Command("osd dump", "", "show pools and OSDs", reports::osd_map),
     Command("osd lspools", "", "list the pools with their numbers", pools::numbers),
     Command("osd map", "pool:Poolname object:Objectname ?nspace:String", "show the PG and the OSDs of an object", osds::map_object),
+    Command("osd perf", "", "show the commit time of each OSD", activity::osd_perf),
     Command("osd pool application enable", "pool:Poolname app:String ?yes_i_really_mean_it:Bool", "name a pool's use", pools::application),
     Command("osd pool create", "pool:Poolname ?pg_num:Int ?pgp_num:Int ?pool_type=replicated|erasure ?rule:String", "create a replicated pool", pools::create),
     Command("osd pool delete", REMOVAL, "remove a pool with all its data", pools::remove),
@@ -76,6 +78,7 @@ const COMMANDS: &[Command] = &[
     Command("osd pool get-quota", "pool:Poolname", "show the quotas of a pool", pools::quota),
     Command("osd pool ls", "?detail=detail", "list the pools", pools::names),
     Command("osd pool rm", REMOVAL, "remove a pool with all its data", pools::remove),
+    Command("osd pool stats", "?pool_name:Poolname", "show the load of pools", activity::pool_stats),
     Command("osd tree", "", "show the CRUSH hierarchy", osds::tree),
     Command("pg stat", "", "count the PGs by state", osds::pg_stat),
     Command("status", "", "show the state of the cluster", reports::status),

@@ -11,6 +11,7 @@
 //! | commands that cairn lacks; output as XML | `hints`; `xml` |
 //! | maps for a subscriber | `subscription` |
 
+mod activity;
 mod auth;
 mod blocklist;
 mod commands;
@@ -44,6 +45,7 @@ pub struct Figures {
     versions: Versions,
     osds: BTreeMap<OsdId, OsdStat>,
     pools: BTreeMap<PoolId, PoolStat>,
+    loads: BTreeMap<PoolId, cairn_types::Load>,
     writable_bytes: BTreeMap<PoolId, u64>,
 }
 
@@ -58,12 +60,19 @@ impl Figures {
     ) -> Figures {
         if let (None, Some(last)) = (&digest, last) {
             status.usage = last.status.usage.clone();
-            return Figures { status, versions, ..last.clone() };
+            return Figures { status, versions, loads: BTreeMap::new(), ..last.clone() };
         }
         let digest = digest.unwrap_or_default();
         let spaces = cairn_balance::space::of_pools(map, &digest).unwrap_or_default();
         let writable_bytes = spaces.into_iter().map(|(pool, space)| (pool, space.writable_bytes)).collect();
-        Figures { status, versions, osds: digest.osds, pools: digest.pools, writable_bytes }
+        Figures {
+            status,
+            versions,
+            osds: digest.osds,
+            pools: digest.pools,
+            loads: digest.load.pools,
+            writable_bytes,
+        }
     }
 
     /// The statistics of a pool, and the bytes that can still be written to it.

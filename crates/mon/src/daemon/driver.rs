@@ -12,6 +12,7 @@ use crate::message::MonPeer;
 use crate::monitor::{Effect, Event, Monitor, Notice, PeerMessage, ProbeTarget, Subscriber, Subscription};
 use crate::service::ClusterState;
 use cairn_core::Core;
+use cairn_mon_api::log::LogQuery;
 use cairn_mon_api::{
     Answer, AuthList, Process,
     message::{MonCall, MonNews, MonSubscribe, ReadError, from_frame, kind_of},
@@ -83,6 +84,9 @@ pub(super) struct Driver {
     levels: Levels,
     /// Epoch of the OSD map with both.
     auth_at: Epoch,
+    /// Number of the last entry of the cluster log that this monitor has copied into its own.
+    copied: u64,
+    started: cairn_types::Timestamp,
     senders: Senders,
     inbox: Inbox,
     /// Incoming connections, including those still in the handshake.
@@ -138,6 +142,8 @@ impl Driver {
             probes: JoinSet::new(),
             callers: Callers::default(),
             after: VecDeque::new(),
+            copied: 0,
+            started: cairn_net::clock::now().wall,
             storage_error: None,
             end: None,
         })
@@ -213,11 +219,23 @@ impl Driver {
         }
         self.follow_map();
         self.follow_auth();
+        self.copy_cluster_log();
         let turns_away = self.monitor.turns_callers_away();
         if turns_away {
             self.callers.close_all(|_| true);
         }
         self.ceph.follow(self.monitor.state().filter(|_| !turns_away));
+    }
+
+    /// The monitor's own log can be read without a quorum.
+    fn copy_cluster_log(&mut self) {
+        let Some(state) = self.monitor.state() else { return };
+        for (id, entry) in state.services.log.page(LogQuery { after: self.copied, ..LogQuery::ALL }) {
+            self.copied = id;
+            if entry.at >= self.started {
+                tracing::info!("cluster log: {entry}");
+            }
+        }
     }
 
     fn carry_out(&mut self, effect: Effect) {

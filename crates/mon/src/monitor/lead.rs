@@ -8,6 +8,7 @@
 
 use super::format::encode_entry_from;
 use super::inbox::{Inbox, Input};
+use super::journal::{Journal, explain};
 use super::recent::Recent;
 use super::{Effect, Entry, Monitor, Now, Origin, fresh, level_of_payload};
 use crate::Canary;
@@ -17,8 +18,9 @@ use crate::service::timing::REPORT_LIFETIME_MS;
 use crate::service::versions::may_raise;
 use crate::service::vms::history;
 use crate::service::watch::{Due, Watch, ms};
-use crate::service::{ApplyError, ClusterState, Draft, Refusal};
+use crate::service::{ApplyError, ClusterState, Draft, Refusal, log};
 use cairn_ha::Renewal;
+use cairn_mon_api::log::Reasons;
 use cairn_mon_api::{
     Answer, AuthCommand, Call, ClusterCommand, DaemonNews, LeaderCommand, MonCommand, NodeId, NodeStatus,
     Once, OsdCommand, Query, Request,
@@ -112,10 +114,11 @@ pub(super) struct Lead {
     renewed_at: BTreeMap<HostName, MonId>,
     /// The history is not compared with the present before this time.
     history_at: Steady,
+    pub journal: Journal,
 }
 
 impl Lead {
-    pub fn new(state: &ClusterState, now: Now) -> Self {
+    pub fn new(state: &ClusterState, now: Now, journal: Journal) -> Self {
         Lead {
             watch: Watch::new(state, now.steady),
             sessions: Sessions::new(state, now.steady),
@@ -136,6 +139,7 @@ impl Lead {
             retry_at: None,
             renewed_at: BTreeMap::new(),
             history_at: now.steady,
+            journal,
         }
     }
 
@@ -552,6 +556,7 @@ impl Monitor {
             }
         }
         self.send_leases(out);
+        self.observe();
         let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
         lead.record_history(state, now);
         let reads = std::mem::take(&mut lead.reads);
@@ -567,7 +572,7 @@ impl Monitor {
     /// Combines waiting requests into an entry and proposes it, unless one is in progress.
     fn draft(&mut self, out: &mut Vec<Effect>) {
         let (Some(lead), Some(state)) = (&self.lead, &self.state) else { return };
-        if lead.flight.is_some() || lead.queue.is_empty() {
+        if lead.flight.is_some() || lead.queue.is_empty() && lead.journal.news.is_none() {
             return;
         }
         let stores_rejections = !Canary::RejectionNotStored.is_on();
@@ -578,7 +583,7 @@ impl Monitor {
         let mut draft = Draft::new(state, self.now.wall);
         let mut voting = voting(state, self.node.responsive());
         let (mut answers, mut refused, mut refused_ids) = (Vec::new(), Vec::new(), Vec::new());
-        let mut needs_entry = false;
+        let (mut needs_entry, mut reasons) = (false, Reasons::default());
         while items.len() < lead.batch && draft.work() < DRAFT_WORK_MAX {
             let Some(item) = lead.queue.pop_front() else { break };
             let mut run = |draft: &mut Draft<'_>| {
@@ -618,6 +623,9 @@ impl Monitor {
             }
             needs_entry |= matches!(result, Err(Refusal::LosesQuorum { .. }));
             needs_entry |= result.is_err() && raises(state, &item.request).is_some();
+            if is_new && result.is_ok() {
+                explain(&item.request, (state, &lead.watch.osd, &self.paths), self.now, &mut reasons);
+            }
             match (item.origin, result) {
                 (Some(origin), Ok(reply)) => answers.push((origin, reply)),
                 (Some(origin), Err(refusal)) => refused.push((origin, refusal.answer())),
@@ -625,8 +633,10 @@ impl Monitor {
             }
             items.push(item);
         }
-        let transaction = if needs_entry { Some(draft.finish_anyway()) } else { draft.finish() };
-        let Some(transaction) = transaction else {
+        let mut transaction = draft.finish_anyway();
+        reasons.down.retain(|_, why| !why.is_empty());
+        log::record(state, &mut transaction, reasons, lead.journal.news.take().as_ref());
+        if !needs_entry && transaction.is_empty() {
             let version = state.version();
             items.iter().for_each(|item| lead.forget(item));
             lead.remember_refusals(&refused);
@@ -639,7 +649,7 @@ impl Monitor {
                 lead.retry_at = Some(self.now.steady);
             }
             return;
-        };
+        }
         match encode_within_level(state, &Entry { transaction, answers }) {
             Ok(payload) => {
                 lead.batch = MAX_CALLS_PER_ENTRY;

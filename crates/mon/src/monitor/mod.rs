@@ -7,6 +7,7 @@
 //! | order of the steps within one event | here |
 //! | client calls from arrival to answer | `calls` |
 //! | tasks of the leader: draft, propose, watch, change members | `lead` |
+//! | the leader's observations and reasons for the cluster log | `journal` |
 //! | what waits for the leader's lease | `inbox` |
 //! | addresses of the other monitors | `discovery` |
 //! | a new address of this monitor, or of another one | `moved` |
@@ -23,6 +24,7 @@ mod discovery;
 mod event;
 mod format;
 mod inbox;
+mod journal;
 mod lead;
 mod leases;
 mod moved;
@@ -175,6 +177,7 @@ pub struct Monitor {
     paths: Paths,
     /// Daemons whose paths this monitor is probing.
     probing: BTreeSet<ProbeTarget>,
+    started: Steady,
     leaderless_since: Option<Steady>,
     /// The first and last time in a row at which the leader showed that it does not hear this monitor.
     unheard: Option<(Steady, Steady)>,
@@ -281,6 +284,7 @@ impl Monitor {
             moved: Moved::new(listen, now.steady),
             paths: Paths::default(),
             probing: BTreeSet::new(),
+            started: now.steady,
             leaderless_since: Some(now.steady),
             unheard: None,
             may_resign_at: now.steady,
@@ -443,7 +447,7 @@ impl Monitor {
         match notice {
             cairn_paxos::Notice::BecameLeader { .. } => {
                 if let Some(state) = &self.state {
-                    self.lead = Some(Lead::new(state, self.now));
+                    self.lead = Some(Lead::new(state, self.now, self.new_journal(state)));
                 }
                 self.calls.retry_now(self.now);
                 self.builds.leader_changed();

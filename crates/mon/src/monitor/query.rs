@@ -138,7 +138,7 @@ impl Monitor {
         })
     }
 
-    /// The health as this monitor would tell it now. For tests.
+    /// The health as this monitor would tell it now.
     pub fn health(&self) -> Option<cairn_types::Health> {
         let Ok(Reading::Health(health)) = self.read(self.state.as_ref()?, &Query::Health) else {
             return None;

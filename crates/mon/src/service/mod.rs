@@ -19,6 +19,7 @@
 //! | VMs | `vms` |
 //! | notices by mail and webhook | `notices` |
 //! | schedules of snapshots | `schedules` |
+//! | the cluster log | `log` |
 //! | what follows a rename or a removal in other services | `references` |
 //! | which clients are alive | `sessions` |
 //! | cluster state and its hash | `state`, `canonical` |
@@ -38,6 +39,7 @@ mod config;
 mod draft;
 pub mod health;
 pub mod limits;
+pub mod log;
 mod mgr;
 mod mon;
 pub mod nodes;

@@ -95,6 +95,7 @@ impl ClusterState {
         // Another key ends all sessions, because the copy may be older than a password.
         services.users.ticket_key = None;
         services.activity = ActivityLog::default();
+        services.log = Default::default();
         ClusterState { services, ..empty }
     }
 

@@ -29,6 +29,11 @@ pub trait Service: Sized {
         None
     }
 
+    /// Whether the state has to be stored. That of a new service must not be until the cluster has its level.
+    fn is_stored(&self) -> bool {
+        true
+    }
+
     /// Returns a draft without changes.
     fn draft(&self) -> Self::Draft;
 
@@ -105,7 +110,7 @@ impl<S: Service> ServiceDraft<'_, S> {
 /// Defines everything that contains one item for each service. A line names the service, its field, the type
 /// of its state, and the variants of [`Request`] that it carries out.
 macro_rules! services {
-    ($($Service:ident($service:ident: $State:ty) runs [$($Request:ident),*];)*) => {
+    ($($(#[$since:meta])? $Service:ident($service:ident: $State:ty) runs [$($Request:ident),*];)*) => {
         /// The states of all services.
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
         #[serde(into = "Vec<State>", try_from = "Vec<State>")]
@@ -113,11 +118,11 @@ macro_rules! services {
 
         /// The state of one service as it is stored.
         #[derive(Clone, Serialize, Deserialize)]
-        enum State { $($Service($State),)* }
+        enum State { $($(#[$since])? $Service($State),)* }
 
         /// Change of one service in a transaction.
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-        pub enum Change { $($Service(<$State as Service>::Change),)* }
+        pub enum Change { $($(#[$since])? $Service(<$State as Service>::Change),)* }
 
         /// The drafts of all services.
         #[derive(Clone, Debug)]
@@ -133,7 +138,8 @@ macro_rules! services {
 
         impl From<Services> for Vec<State> {
             fn from(services: Services) -> Self {
-                vec![$(State::$Service(services.$service),)*]
+                let all = [$(services.$service.is_stored().then(|| State::$Service(services.$service)),)*];
+                all.into_iter().flatten().collect()
             }
         }
 
@@ -217,6 +223,7 @@ macro_rules! services {
                 let (since, base) = (base.version() + 1, &base.services);
                 let fenced = vms::fence::entries(&base.vms.ha, &self.vms.ha);
                 self.osd.fence(fenced, now, since);
+                self.osd.set_background(self.config.background());
                 let changes = [$(base.$service.changes(self.$service, now).map(Change::$Service),)*];
                 changes.into_iter().flatten().collect()
             }
@@ -262,6 +269,8 @@ services! {
     Users(users: cairn_mon_api::users::UserMap) runs [User];
     Activity(activity: cairn_mon_api::activity::ActivityLog) runs [Activity];
     Provider(provider: cairn_mon_api::provider::ProviderMap) runs [Provider];
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    Log(log: super::log::ClusterLog) runs [];
 }
 
 #[cfg(test)]

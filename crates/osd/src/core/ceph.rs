@@ -130,6 +130,7 @@ impl Osd {
             for later in self.ops.values_from(id) {
                 later.follows_refused |= later.conn == op.conn && later.object == op.object;
             }
+            op.conn.into_iter().for_each(|conn| self.queue.refuse_followers(conn, &op.sender, &op.request));
         }
     }
 
@@ -153,6 +154,7 @@ impl Osd {
                 None => self.end_ceph_turn(conn),
             }
             self.settle();
+            self.serve_queue();
         }
     }
 

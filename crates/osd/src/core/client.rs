@@ -1,7 +1,9 @@
 //! Clients: admission of their requests, and replies.
 
+use super::queue::{Class, Ticket, Waiting};
 use super::reach::reach;
 use super::rights::{access_for, is_link_of_own_clone};
+use super::slow_ops::{NOT_YET, Stages};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
@@ -9,7 +11,7 @@ use crate::sorted_map::SortedMap;
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
 use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reach, Reply};
-use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
+use cairn_types::{Epoch, KeyHash, OP_COST_BYTES, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
@@ -56,8 +58,25 @@ impl Clients {
         self.connected.get(&conn).and_then(|client| client.rights.as_ref()?.on_pool(pool)).is_some()
     }
 
-    fn load_mut(&mut self, conn: Option<ConnId>) -> Option<&mut Load> {
-        self.connected.get_mut(&conn?).map(|client| &mut client.load)
+    pub fn key_and_load(&self, conn: ConnId) -> Option<(KeyHash, Load)> {
+        self.connected.get(&conn).map(|client| (client.sender.key, client.load))
+    }
+
+    /// Counts a request in the budgets of the OSD and of its client.
+    #[inline]
+    pub fn charge(&mut self, conn: Option<ConnId>, load: Load) {
+        self.load = self.load.plus(load);
+        if let Some(client) = conn.and_then(|conn| self.connected.get_mut(&conn)) {
+            client.load = client.load.plus(load);
+        }
+    }
+
+    #[inline]
+    pub fn discharge(&mut self, conn: Option<ConnId>, load: Load) {
+        self.load = self.load.minus(load);
+        if let Some(client) = conn.and_then(|conn| self.connected.get_mut(&conn)) {
+            client.load = client.load.minus(load);
+        }
     }
 }
 
@@ -90,7 +109,7 @@ impl Client {
 
 impl Load {
     /// Load of one operation.
-    fn of(request: &OpRequest, payload: &Payload) -> Load {
+    pub fn of(request: &OpRequest, payload: &Payload) -> Load {
         let read = |op: &cairn_wire::op::Op| match op.kind {
             // Length 0 means "to the end". Most such reads are of an image's object, which has 4 MiB.
             OpKind::Read { len: 0, .. } => 4 << 20,
@@ -98,6 +117,12 @@ impl Load {
             _ => 0,
         };
         Load { ops: 1, bytes: payload.len() + request.ops.iter().map(read).sum::<usize>() }
+    }
+
+    /// The time that it takes an OSD, as a number of bytes.
+    #[inline]
+    pub fn cost(self) -> u64 {
+        self.ops as u64 * OP_COST_BYTES + self.bytes as u64
     }
 
     pub fn plus(self, other: Load) -> Load {
@@ -134,6 +159,8 @@ pub(super) struct Op {
     /// What its group has assumed for the execution.
     pub reach: Reach,
     pub arrived_us: u64,
+    pub stages: Stages,
+    pub ticket: Ticket,
     /// Known data of the object during the execution.
     pub view: super::execute::LazyView,
     /// Answer, once the operation was executed here.
@@ -146,6 +173,17 @@ pub(super) struct Op {
     pub watch: Vec<WatchChange>,
     /// Whether an earlier operation of its Ceph client on the object has to be tried again.
     pub follows_refused: bool,
+}
+
+/// What is known of an operation before it is registered.
+struct Admitted {
+    kind: Option<Kind>,
+    /// Its object, if the cache has that.
+    known: Option<ObjectKey>,
+    load: Load,
+    arrived_us: u64,
+    /// Its part of the window, if it takes any.
+    class: Option<Class>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -242,6 +280,9 @@ impl Osd {
 
     pub(super) fn client_closed(&mut self, conn: ConnId) {
         let client = self.clients.connected.remove(&conn);
+        if let Some(client) = &client {
+            self.clients.discharge(None, self.queue.disconnected(conn, &client.sender));
+        }
         self.ceph.remove(conn);
         self.watches_disconnected(conn, client.is_some_and(|client| client.sender.is_ceph));
         self.backoffs.disconnected(conn);
@@ -270,6 +311,13 @@ impl Osd {
             self.clients.waiting.push_back((conn, request, payload));
             return;
         }
+        let new = Waiting::new(conn, request, payload, self.now.steady);
+        if self.queue.lets_pass(&new) { self.begin_request(new) } else { self.enqueue(new) }
+    }
+
+    /// Admits or refuses a request whose turn has come.
+    pub(super) fn begin_request(&mut self, next: Waiting) {
+        let Waiting { conn, request, payload, load, arrived_us, class, .. } = next;
         let (known, state) = self.cache.peek(request.pg, &request.object).unzip();
         let (kind, sender) = match self.admit(conn, &request, known.is_some()) {
             Ok(admitted) => admitted,
@@ -291,11 +339,28 @@ impl Osd {
         }
         let (pgid, is_for_replica) =
             (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_simple_read());
-        let op =
-            ClientOp { reach, ..self.register_as((Some(kind), known), Some(conn), request, payload, sender) };
-        if !self.start_fast_path(pgid, &op, is_for_replica) {
-            self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
+        let admitted = Admitted { kind: Some(kind), known, load, arrived_us, class: Some(class) };
+        let op = ClientOp { reach, ..self.register_as(admitted, Some(conn), request, payload, sender) };
+        if self.start_fast_path(pgid, &op, is_for_replica) {
+            return;
         }
+        if let (Some(registered), Some(group)) = (self.ops.get_mut(&op.id), self.pgs.get(&pgid)) {
+            let meets_recovery =
+                !is_for_replica && !(group.pg.is_serving() && group.pg.is_everywhere(&op.object));
+            registered.stages =
+                Stages { released_us: NOT_YET, executed_us: NOT_YET, meets_recovery, ..registered.stages };
+        }
+        self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
+    }
+
+    /// Whether a client with this load must try again later. If others have used up the OSD's budget, it still gets one
+    /// request at a time.
+    #[inline]
+    pub(super) fn is_over_budget(&self, own: Load) -> bool {
+        let Config { client_ops_max: ops, client_bytes_max: bytes, .. } = self.config;
+        let times = if own.ops == 0 { 2 } else { 1 };
+        self.clients.load.reaches(times * ops, times * bytes)
+            || own.reaches(ops / CLIENT_PART, bytes / CLIENT_PART)
     }
 
     /// Retries the requests that waited for a newer map.
@@ -330,10 +395,7 @@ impl Osd {
         if request.request.client != client.sender.client {
             return no(ErrorCode::ACCES);
         }
-        let Config { client_ops_max: ops, client_bytes_max: bytes, .. } = self.config;
-        if self.clients.load.reaches(ops, bytes)
-            || client.load.reaches(ops / CLIENT_PART, bytes / CLIENT_PART)
-        {
+        if self.is_over_budget(client.load) {
             return no(ErrorCode::BUSY);
         }
         if super::watch::is_notify(request) && self.watches.notifications() >= self.config.notifies_max {
@@ -388,13 +450,15 @@ impl Osd {
         payload: Payload,
         sender: Arc<Sender>,
     ) -> ClientOp {
-        self.register_as((kind_of(&request).ok(), None), conn, request, payload, sender)
+        let (kind, load) = (kind_of(&request).ok(), Load::of(&request, &payload));
+        let admitted = Admitted { kind, known: None, load, arrived_us: self.now.steady.0, class: None };
+        self.register_as(admitted, conn, request, payload, sender)
     }
 
     #[inline]
     fn register_as(
         &mut self,
-        (kind, known): (Option<Kind>, Option<ObjectKey>),
+        Admitted { kind, known, load, arrived_us, class }: Admitted,
         conn: Option<ConnId>,
         request: Box<OpRequest>,
         payload: Payload,
@@ -412,13 +476,16 @@ impl Osd {
         };
         // Operations on all versions of an object are ordered together.
         let object = known.unwrap_or_else(|| ObjectKey::from(request.object.clone()).head());
-        let load = Load::of(&request, &payload);
-        self.clients.load = self.clients.load.plus(load);
+        self.clients.charge(conn, load);
+        let (mut ticket, now_us) = (Ticket::default(), self.now.steady.0);
         if let Some(group) = self.pgs.get_mut(&request.pg) {
             group.load = group.load.plus(load);
-        }
-        if let Some(own) = self.clients.load_mut(conn) {
-            *own = own.plus(load);
+            // What waits for peering keeps nothing busy.
+            if let Some(class) = class
+                && (group.pg.is_serving() || request.flags.contains(OpFlags::REPLICA_READ))
+            {
+                ticket = self.queue.begin(class, load);
+            }
         }
         let op = Op {
             conn,
@@ -430,7 +497,14 @@ impl Osd {
             payload,
             load,
             sender,
-            arrived_us: self.now.steady.0,
+            arrived_us,
+            stages: Stages {
+                begun_us: now_us,
+                released_us: now_us,
+                executed_us: now_us,
+                meets_recovery: false,
+            },
+            ticket,
             view: Default::default(),
             answer: None,
             after: None,
@@ -463,6 +537,9 @@ impl Osd {
         let is_answer =
             ![ErrorCode::STALE, ErrorCode::BUSY, ErrorCode::AGAIN, ErrorCode::BLOCKLISTED].contains(&code);
         let results = is_answer.then(|| no_output(code)).into_iter().collect::<Vec<_>>().into();
+        if let Some(sender) = self.clients.sender(conn).filter(|sender| sender.is_ceph && !is_answer) {
+            self.queue.refuse_followers(conn, sender, request);
+        }
         let request = request.request;
         let reply = OpReply { request, epoch, code, user_version: 0, results };
         self.out.push(Effect::Reply { conn, reply, payload: Payload::none() });
@@ -473,15 +550,13 @@ impl Osd {
     pub(super) fn unregister(&mut self, id: OpId) -> Option<Op> {
         let op = self.ops.remove(&id)?;
         self.admission.reserved = self.admission.reserved.less(op.takes);
-        self.clients.load = self.clients.load.minus(op.load);
+        self.clients.discharge(op.conn, op.load);
+        self.queue.end(op.ticket, op.stages.begun_us, self.now.steady.0);
         if op.conn.is_some() {
             self.heard_of_client();
         }
         if let Some(group) = self.pgs.get_mut(&op.pgid) {
             group.load = group.load.minus(op.load);
-        }
-        if let Some(own) = self.clients.load_mut(op.conn) {
-            *own = own.minus(op.load);
         }
         Some(op)
     }
@@ -512,6 +587,15 @@ impl Osd {
                 return self.not_done(id, &op, ErrorCode::NOTRECOVERABLE, self.maps.epoch());
             }
         };
+        if !op.payload.is_empty()
+            && op.answer.as_ref().is_some_and(|answer| answer.remembered.code == ErrorCode::OK)
+        {
+            let took_us = self.now.steady.0 - op.stages.begun_us;
+            // A read has a payload if it compares data.
+            if op.kind != Kind::Read && took_us > 0 {
+                self.queue.written(op.ticket, took_us);
+            }
+        }
         let answer = op
             .answer
             .take()
@@ -531,6 +615,10 @@ impl Osd {
     }
 
     fn not_done(&mut self, id: OpId, op: &Op, code: ErrorCode, epoch: Epoch) {
+        if op.conn.is_some() && self.now.steady.0 - op.arrived_us > self.slow_ops.least_us {
+            // A new map has ended its wait, and not the peer that it waited for.
+            self.keep_slow_op(op, op.kind != Kind::Read && op.stages.executed_us != NOT_YET);
+        }
         self.refuse_followers(id, op, code, &[]);
         // A timer retries this OSD's own operations.
         if let Some(conn) = op.conn.filter(|conn| self.clients.has(*conn)) {
@@ -548,19 +636,24 @@ impl Osd {
     }
 
     pub(super) fn count(&mut self, op: &Op, answer: &Answer) {
-        if op.conn.is_none() {
-            return;
+        let Some(conn) = op.conn else { return };
+        let us = self.now.steady.0 - op.arrived_us;
+        if us > self.slow_ops.least_us {
+            self.keep_slow_op(op, false);
         }
-        let us = self.now.steady.0.saturating_sub(op.arrived_us);
-        let counters = &mut self.counters;
+        let (counters, [reads, writes]) = (&mut self.counters, self.meters.of(conn, op));
         if op.kind == Kind::Read {
             counters.read_ops += 1;
             counters.read_bytes += answer.data.len() as u64;
             counters.read_latency.add(us);
+            reads.bytes += answer.data.len() as u64;
+            reads.latency.add(us);
         } else {
             counters.write_ops += 1;
             counters.write_bytes += op.payload.len() as u64;
             counters.write_latency.add(us);
+            writes.bytes += op.payload.len() as u64;
+            writes.latency.add(us);
         }
     }
 }

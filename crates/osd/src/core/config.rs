@@ -73,13 +73,6 @@ pub struct Config {
     /// Each moves two objects at a time, which makes ten: Ceph's value for flash. The objects stay in memory
     /// until their copies have them.
     pub recoveries_max: usize,
-    /// Pause after each piece of an object that is recovered or backfilled, as a multiple of the time the
-    /// piece took. It applies while clients are active; 0 means no pause. Each primary's OSD pauses by
-    /// itself. In a small cluster with three of them, recovery then takes half of the time.
-    pub recovery_pause: u32,
-    /// The same pause for a backfill that restores a lost copy, in percent of the time. Only one OSD sends to that
-    /// copy at a time, so 150 leaves clients three fifths.
-    pub restore_pause_percent: u32,
     /// Age of a group's last scrub from which on the next one may begin, milliseconds. Together with
     /// `scrub_within_ms` it is less than a week.
     pub scrub_after_ms: u64,
@@ -145,8 +138,6 @@ impl Default for Config {
             ack_delay_ms: 100,
             backfills_max: 1,
             recoveries_max: 5,
-            recovery_pause: 5,
-            restore_pause_percent: 150,
             scrub_after_ms: 2 * DAY_MS,
             scrub_within_ms: 4 * DAY_MS,
             failsafe_full: 970_000,

@@ -134,6 +134,7 @@ impl Osd {
     pub(super) fn execute(&mut self, id: OpId, reach: Reach) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         op.reach = reach;
+        op.stages.released_us = self.now.steady.0;
         let snap = op.request.object.snap;
         // Only the store's answer shows whether a missing clone is the one for this snapshot.
         let is_complete = || self.pgs.get(&op.pgid).is_some_and(|group| group.pg.missing().is_empty());
@@ -354,6 +355,7 @@ impl Osd {
             outcome
         };
         op.view = LazyView::default();
+        op.stages.executed_us = self.now.steady.0;
         let pgid = op.pgid;
         self.tell(pgid, PgEvent::Executed { op: id, outcome });
     }

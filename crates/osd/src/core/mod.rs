@@ -11,6 +11,8 @@
 //! | creation, loading and removal of groups; their effects | `pgs`, `hosted_pg` |
 //! | splits of groups | `split` |
 //! | clients' operations: admission and replies | `client`, `rights` |
+//! | turns of clients under overload | `queue` |
+//! | load by client and image; the slowest operations | `meters`; `slow_ops` |
 //! | clients of the Ceph protocol | `ceph` |
 //! | the fast path for simple reads and writes | `fast_path` |
 //! | clients that wait until a group can take more | `backoff` |
@@ -45,16 +47,19 @@ mod lease;
 mod maps;
 mod measure;
 mod message;
+mod meters;
 mod network;
 mod pace;
 mod past;
 mod peers;
 mod pgs;
+mod queue;
 mod reach;
 mod report;
 mod reserve;
 mod rights;
 mod scrub;
+mod slow_ops;
 mod space;
 mod split;
 mod stall;
@@ -189,6 +194,7 @@ pub struct Osd {
     admission: Admission,
 
     clients: Clients,
+    queue: queue::OpQueue,
     ceph: CephClients,
     backoffs: Backoffs,
     ops: RingMap<OpId, Op>,
@@ -207,6 +213,10 @@ pub struct Osd {
     read_errors: report::ReadErrors,
 
     counters: OsdCounters,
+    meters: meters::Meters,
+    slow_ops: slow_ops::SlowOps,
+    /// The connection of the OSD whose message is being handled.
+    event_from: Option<ConnId>,
     has_fast_path: bool,
     path_counts: PathCounts,
     report_at: Option<Steady>,
@@ -228,8 +238,10 @@ impl Core for Osd {
         self.now = Now { steady: self.now.steady.max(now.steady), wall: now.wall };
         self.store_waits.run_until(self.now.steady);
         std::mem::swap(&mut self.out, effects);
+        self.event_from = if let Event::Peer { conn, .. } = event { Some(conn) } else { None };
         self.take(event);
         self.settle();
+        self.serve_queue();
         self.serve_ceph();
         self.take_turns();
         self.send_pending_requests();
@@ -263,6 +275,7 @@ impl Core for Osd {
             self.watches.wake_at(),
             self.boot_wake_at(),
             self.report_at,
+            self.queue.wake_at(),
             self.turn_wakes_at(),
         ];
         let at = earliest(all)?;
@@ -312,6 +325,7 @@ impl Osd {
             held: VecDeque::new(),
             admission: Admission::default(),
             clients: Clients::default(),
+            queue: Default::default(),
             ceph: CephClients::default(),
             backoffs: Backoffs::default(),
             ops: RingMap::default(),
@@ -326,6 +340,9 @@ impl Osd {
             damaged_objects: 0,
             read_errors: Default::default(),
             counters: OsdCounters::default(),
+            meters: meters::Meters::new(now.steady),
+            slow_ops: slow_ops::SlowOps::new(now.steady),
+            event_from: None,
             has_fast_path: true,
             path_counts: PathCounts::default(),
             report_at: Some(now.steady.plus_ms(config.report_interval_ms)),

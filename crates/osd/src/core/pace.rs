@@ -9,13 +9,14 @@
 //! An OSD receives only one backfill at a time, so nobody else fills the pauses of its sender. If that backfill
 //! restores a lost copy, a turn therefore has several pieces, and the pause is shorter.
 //!
-//! Pieces that a client waits for are moved at once, and so are pieces of groups that do not serve.
+//! The map's [`RecoveryPriority`] sets the pauses. Whatever it says, a piece is moved at once if a client waits for it,
+//! if its group does not serve, or if its object has only one copy.
 
 use super::execute::Asked;
 use super::{Osd, Query};
 use cairn_core::Steady;
 use cairn_pg::{Message, ObjectKey, ReadToken, Reservation};
-use cairn_types::{OsdId, PgId};
+use cairn_types::{OsdId, PgId, RecoveryPriority};
 use std::collections::VecDeque;
 
 /// Time for which clients count as active after an operation, microseconds.
@@ -71,6 +72,19 @@ impl Pace {
 }
 
 impl Osd {
+    /// The pause after a turn beside clients, in percent of its time. Each primary's OSD pauses by itself, so 500 gives
+    /// three of them half of the time. Only one at a time `restores` a lost copy, so 150 leaves clients three fifths.
+    pub(super) fn pause_percent(&self, restores: bool) -> u64 {
+        let priority = self.maps.current().map(|map| map.background.recovery).unwrap_or_default();
+        match (priority, restores) {
+            (RecoveryPriority::Clients, false) => 2_000,
+            (RecoveryPriority::Clients, true) => 900,
+            (RecoveryPriority::Balanced, false) => 500,
+            (RecoveryPriority::Balanced, true) => 150,
+            (RecoveryPriority::Recovery, _) => 0,
+        }
+    }
+
     /// Records client activity: a request, a reply, or a copy of a client's write.
     pub(super) fn heard_of_client(&mut self) {
         self.pace.client_at_us = Some(self.now.steady.0);
@@ -117,29 +131,30 @@ impl Osd {
         if self.pace.waiting.is_empty() {
             return;
         }
-        let has_clients = now_us < self.clients_active_until_us() && self.config.recovery_pause > 0;
+        let has_clients = now_us < self.clients_active_until_us() && self.pause_percent(false) > 0;
         // An OSD that also receives a backfill has no time to spare.
         let may_hurry = !self.reserver.is_held(Reservation::RemoteBackfill);
+        let spares_clients =
+            self.maps.current().is_some_and(|map| map.background.recovery == RecoveryPriority::Clients);
         let mut has_begun_to_restore = false;
         for (pgid, object, piece) in std::mem::take(&mut self.pace.waiting) {
             let Some(group) = self.pgs.get(&pgid) else { continue };
-            let is_urgent = group.pg.is_waited_for(&object) || !group.pg.is_serving();
+            let is_urgent =
+                group.pg.is_waited_for(&object) || !group.pg.is_serving() || group.pg.is_last_copy(&object);
             if has_clients && !is_urgent {
                 let restores = may_hurry && group.pg.is_restoring(&object);
+                // A turn with several pieces would delay a client's slowest requests the most.
+                let (pause_percent, has_several) =
+                    (self.pause_percent(restores), restores && !spares_clients);
                 match &mut self.pace.turn {
                     None if now_us >= self.pace.rests_until_us => {
-                        let pause_percent = if restores {
-                            u64::from(self.config.restore_pause_percent)
-                        } else {
-                            100 * u64::from(self.config.recovery_pause)
-                        };
                         self.pace.turn = Some(Turn {
                             pgid,
                             objects: vec![object.clone()],
                             began_us: now_us,
                             pause_percent,
                         });
-                        has_begun_to_restore = restores;
+                        has_begun_to_restore = has_several;
                     }
                     Some(turn)
                         if has_begun_to_restore

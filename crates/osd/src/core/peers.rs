@@ -740,6 +740,10 @@ impl Peers {
         });
     }
 
+    pub fn osd_of(&self, conn: ConnId) -> Option<OsdId> {
+        self.conns.get(&conn).map(|shared| shared.osd)
+    }
+
     /// OSD that has sent a greeting over the connection. Any other connection is closed.
     pub fn sender_of(&mut self, now: Steady, conn: ConnId, out: &mut Vec<Effect>) -> Option<OsdId> {
         match self.conns.get(&conn) {

@@ -216,7 +216,7 @@ impl Osd {
         let is_used_up = self.fullness.left_for_recovery(self.config.recovery_full).at_most.is_used_up();
         let is_backfillfull = backfillfull.reached_by(usage.used_bytes(), usage.total_bytes().max(1));
         // An inactive group serves no deletion, so its backfill may use what recovery may.
-        let most = if is_used_up { SlotPriority::Inactive } else { SlotPriority::Degraded };
+        let most = if is_used_up { SlotPriority::Inactive } else { SlotPriority::LastCopy };
         let is_full =
             [(Reservation::RemoteBackfill, is_backfillfull), (Reservation::RemoteRecovery, is_used_up)];
         for (reservation, _) in is_full.into_iter().filter(|(_, is_full)| *is_full) {
@@ -256,7 +256,7 @@ impl Osd {
         {
             self.fullness.ask(&mut self.out);
         }
-        for pgid in self.reserver.held_up_to(Reservation::RemoteBackfill, SlotPriority::Degraded) {
+        for pgid in self.reserver.held_up_to(Reservation::RemoteBackfill, SlotPriority::LastCopy) {
             let rest = self.pgs.get(&pgid).and_then(|group| {
                 Some(group.handover.as_ref()?.1.replica_bytes()?.saturating_sub(group.pushed_bytes?))
             });

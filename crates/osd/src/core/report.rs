@@ -3,7 +3,7 @@
 use super::{Effect, Osd};
 use cairn_core::Steady;
 use cairn_pg::{StateFlags, Tally};
-use cairn_types::{Level, OsdCounters, OsdReport, OsdStat, PgCounts, PgReport, PgState};
+use cairn_types::{Level, LoadReport, OsdCounters, OsdReport, OsdStat, PgCounts, PgReport, PgState};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Age of an operation from which on its PG reports whom it waits for, milliseconds.
@@ -52,6 +52,9 @@ impl Osd {
         self.fullness.ask(&mut self.out);
         self.salvage_unfound();
         self.count_objects();
+        self.slow_ops.tick(self.now.steady);
+        let osds = self.maps.current().map_or(0, |map| map.osds.len());
+        let load = self.meters.take_report(self.now.steady, LoadReport::parts_max(osds));
         let Some(up_from) = self.up_from() else { return };
         let slow_before = self.now.steady.0.saturating_sub(self.config.slow_op_ms * 1_000);
         let slow_ops = self.ops.values().filter(|op| op.arrived_us < slow_before).count() as u32;
@@ -89,6 +92,7 @@ impl Osd {
             counters: self.counters.clone(),
             pgs,
             unheard: self.unheard(),
+            load: if is_level_4 { load } else { LoadReport::default() },
         };
         self.out.push(Effect::Report(Box::new(report)));
     }

@@ -100,14 +100,13 @@ impl Reserver {
     }
 
     /// Grants a slot to the next group, if one of `slots_max` is free and the group has at least the priority
-    /// `least`.
+    /// `least`. A group on its last copy does not wait for less urgent ones, which may take hours.
     pub fn grant(&mut self, what: Reservation, slots_max: usize, least: SlotPriority) -> Option<PgId> {
         let slots = self.slots(what);
-        if slots.held.len() >= slots_max {
-            return None;
-        }
         let &((Reverse(priority), _), pgid) = slots.queue.first()?;
-        if priority < least {
+        let is_urgent = |priority: SlotPriority| priority >= SlotPriority::LastCopy;
+        let rivals = slots.held.values().filter(|held| is_urgent(**held) || !is_urgent(priority));
+        if priority < least || rivals.count() >= slots_max {
             return None;
         }
         slots.leave_queue(pgid);
@@ -149,6 +148,17 @@ mod tests {
         reserver.release(LocalBackfill, pg(3));
         assert_eq!(reserver.grant(LocalBackfill, 1, Degraded), None, "not urgent enough");
         assert_eq!(reserver.grant(LocalBackfill, 1, Misplaced), Some(pg(7)));
+    }
+
+    #[test]
+    fn a_last_copy_waits_only_for_its_like() {
+        let mut reserver = Reserver::default();
+        reserver.ask(LocalBackfill, pg(1), Degraded);
+        assert_eq!(reserver.grant(LocalBackfill, 1, Misplaced), Some(pg(1)));
+        for (seed, priority) in [(2, Degraded), (3, SlotPriority::LastCopy), (4, SlotPriority::LastCopy)] {
+            reserver.ask(LocalBackfill, pg(seed), priority);
+        }
+        assert_eq!([(); 2].map(|()| reserver.grant(LocalBackfill, 1, Misplaced)), [Some(pg(3)), None]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{ConnId, Effect, Osd};
 use cairn_coding::pass::Progress;
 use cairn_core::Steady;
 use cairn_pg::{Event as PgEvent, ObjectKey, Scrubbed, Tally};
-use cairn_types::{Epoch, OsdFlag, OsdId, PgId};
+use cairn_types::{Epoch, Hours, OsdFlag, OsdId, PgId};
 use cairn_wire::op::{DamagedCopy, OpKind, OpOutput, OpReply, OpRequest, OpResult, ScrubStatus};
 use cairn_wire::{ErrorCode, Payload};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ const STEP_MAX_MS: u64 = 600_000;
 const SHARDS_PAUSE_US: (u64, u64) = (1_000_000, 600_000_000);
 /// Bytes that an object counts at least. A small one takes time, too.
 const OBJECT_BYTES_MIN: u64 = 64 << 10;
+/// Pause after an object of a requested scrub while clients are active, as a multiple of its time.
+pub(super) const REQUESTED_PAUSE: u64 = 5;
 /// Most damaged copies that are remembered of one scrub.
 const COPIES_MAX: usize = 1_000;
 
@@ -130,6 +132,7 @@ impl Osd {
                 self.scrubs.requested.remove(&pgid);
                 self.next_scrub();
             }
+            Some(Scrub { pgid, .. }) if !self.may_scrub_now(pgid) => self.next_scrub(),
             Some(Scrub { pgid, step: Step::Waiting { until }, .. }) => {
                 if now >= until || self.scrubs.requested.contains(&pgid) || !self.has_active_clients() {
                     self.step_scrub(pgid, false);
@@ -139,6 +142,15 @@ impl Osd {
             }
             None => self.next_scrub(),
         }
+    }
+
+    /// Whether it is the time of day for a group's scrub. At any other, it pauses and keeps its place.
+    pub(super) fn may_scrub_now(&self, pgid: PgId) -> bool {
+        self.scrubs.is_requested(pgid) || self.scrub_hours().contains(self.now.wall)
+    }
+
+    fn scrub_hours(&self) -> Hours {
+        self.maps.current().map(|map| map.background.scrub_hours).unwrap_or_default()
     }
 
     /// Interval of a group that is led here and serves.
@@ -203,7 +215,7 @@ impl Osd {
             // A time in the future comes from a clock that was wrong.
             let age_ms = if last > wall { u64::MAX } else { wall.0 - last.0 };
             let is_requested = self.scrubs.requested.contains(pgid);
-            let is_due = !is_off && age_ms >= self.config.scrub_after_ms;
+            let is_due = !is_off && self.may_scrub_now(*pgid) && age_ms >= self.config.scrub_after_ms;
             let rank = (is_requested, !self.scrubs.stuck.contains(pgid), age_ms);
             (is_requested || is_due).then_some((rank, *pgid))
         });
@@ -288,7 +300,7 @@ impl Osd {
         let took_us = now.0.saturating_sub(since.0);
         let pause_us = match (is_requested, has_clients) {
             (true, false) => 0,
-            (true, true) => took_us * u64::from(self.config.recovery_pause),
+            (true, true) => took_us * REQUESTED_PAUSE,
             (false, _) => took_us,
         };
         scrub.step = Step::Waiting { until: Steady(since.0.saturating_add(paced_us)) };
@@ -302,8 +314,8 @@ impl Osd {
             bytes.saturating_add(objects.saturating_mul(OBJECT_BYTES_MIN))
         });
         let all = all.fold(0, u64::saturating_add).max(1);
-        let within_us =
-            u128::from(self.config.scrub_within_ms) * if self.has_shards(pgid) { 500 } else { 1_000 };
+        let within_ms = self.config.scrub_within_ms * self.scrub_hours().count() / 24;
+        let within_us = u128::from(within_ms) * if self.has_shards(pgid) { 500 } else { 1_000 };
         let share_us = u128::from(len.saturating_add(OBJECT_BYTES_MIN)) * within_us / u128::from(all);
         u64::try_from(share_us.min(within_us)).unwrap_or(u64::MAX)
     }

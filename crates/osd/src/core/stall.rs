@@ -11,6 +11,10 @@ use std::time::Duration;
 /// are its own: it was stopped or the machine was suspended, and the store's answers may be queued.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
+/// Time from which on a transaction is remembered as slow, microseconds, and how many batches of them are.
+const SLOW_COMMIT_US: u64 = 2_000;
+const SLOW_COMMITS_MAX: usize = 4_096;
+
 /// Unanswered requests to the store, by age.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StoreWaits {
@@ -23,6 +27,8 @@ pub(super) struct StoreWaits {
     /// microseconds.
     commits: u64,
     commits_us: u64,
+    /// For the last batches of slow transactions: when the first was handed in, and when they became durable.
+    slow_commits: VecDeque<(u64, u64)>,
     /// Last mean that was reported, microseconds.
     mean_us: u64,
     /// Time of the last report, microseconds.
@@ -56,7 +62,26 @@ impl StoreWaits {
             self.answered_at.0 = self.ran;
             self.commits += 1;
             self.commits_us += now_us.saturating_sub(at_us);
+            if now_us >= at_us + SLOW_COMMIT_US
+                && self.slow_commits.back().is_none_or(|(_, end)| *end < now_us)
+            {
+                if self.slow_commits.len() == SLOW_COMMITS_MAX {
+                    self.slow_commits.pop_front();
+                }
+                self.slow_commits.push_back((at_us, now_us));
+            }
         }
+    }
+
+    /// Whether a transaction that was handed in at this time, or before, is not durable yet.
+    pub fn is_pending(&self, handed_in_us: u64) -> bool {
+        self.writes.front().is_some_and(|(_, at_us)| *at_us <= handed_in_us)
+    }
+
+    /// When a transaction that was handed in at this time became durable, to within [`SLOW_COMMIT_US`].
+    pub fn durable_at_us(&self, handed_in_us: u64) -> u64 {
+        let earlier = self.slow_commits.partition_point(|(first, _)| *first <= handed_in_us);
+        earlier.checked_sub(1).map_or(0, |last| self.slow_commits[last].1).max(handed_in_us)
     }
 
     /// Mean duration of the transactions finished since the last call, microseconds; 0 if there were none. If

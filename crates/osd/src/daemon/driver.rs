@@ -4,6 +4,7 @@
 use super::ceph::CephOutlets;
 use super::disk::{Disk, StoreTask};
 use super::fairness::Fairness;
+use super::journal::Journal;
 use super::link::Outlet;
 use super::listener::{PeerHandler, Who, accept};
 use super::probe::Probes;
@@ -84,6 +85,7 @@ struct Inner {
     ended: Option<oneshot::Sender<End>>,
     /// The core has stopped, but its last store requests are pending.
     finishing: Option<StopReason>,
+    journal: Journal,
 }
 
 /// Handle for [`super::run`].
@@ -118,6 +120,7 @@ impl Driver {
             removing,
             ended: Some(ended),
             finishing: None,
+            journal: Journal::default(),
         };
         let shared = Arc::new(Shared {
             whoami,
@@ -252,6 +255,11 @@ impl Shared {
         self.inner.lock().osd.counters().clone()
     }
 
+    /// See [`Osd::slow_ops`].
+    pub fn slow_ops(&self, since: cairn_types::Timestamp) -> Vec<cairn_wire::probe::SlowOp> {
+        self.inner.lock().osd.slow_ops(since)
+    }
+
     /// The store, and an index of the maps in it.
     pub fn stored_maps(&self) -> Option<(Store, MapsKept)> {
         self.inner.lock().disk.as_ref().map(Disk::stored_maps)
@@ -368,7 +376,10 @@ impl Shared {
         match update {
             Update::OsdMaps(batch) => {
                 self.handle(Event::Maps(batch));
-                let inner = self.inner.lock();
+                let inner = &mut *self.inner.lock();
+                if let Some(map) = inner.osd.map() {
+                    inner.journal.map(self.whoami, map, inner.osd.is_up());
+                }
                 let others = inner.conns.values().filter(|outlet| outlet.peer.is_some());
                 let revoked = others.filter(|outlet| inner.has_revoked(&outlet.connection));
                 revoked.for_each(|outlet| outlet.connection.abort());
@@ -465,11 +476,15 @@ impl Shared {
             Effect::AskMonitors { tag, request } => {
                 tokio::spawn(self.clone().ask_monitors(tag, request));
             }
-            Effect::Tell(news) => self.mon.tell(news),
+            Effect::Tell(news) => {
+                inner.journal.news(&news);
+                self.mon.tell(news);
+            }
             Effect::PeerFault { osd, pgid, why } => {
                 tracing::error!(%osd, %pgid, "the peer contradicts itself: {why}. The monitors are told; restart it");
             }
             Effect::Report(report) => {
+                inner.journal.report(&report);
                 self.reports.send_replace(Some(*report));
             }
             // Waiting for the store would never end.

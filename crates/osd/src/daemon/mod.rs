@@ -21,6 +21,7 @@ mod disk;
 mod driver;
 mod entropy;
 mod fairness;
+mod journal;
 mod keys;
 mod link;
 mod listener;

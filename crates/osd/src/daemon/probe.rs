@@ -54,6 +54,9 @@ pub fn answer(handler: &PeerHandler, connection: &Connection, lane: Lane, frame:
                 &ProbeReply::Usage(OsdUsage { cpu_us: cpu_us(), busy_ticks, idle_ticks, counters }),
             );
         }
+        Ok(Probe::SlowOps(since)) => {
+            reply(connection, &ProbeReply::SlowOps(handler.shared.slow_ops(since).into()))
+        }
         Ok(probe) => {
             tokio::spawn(take_turn(handler.shared.clone(), connection.clone(), probe));
         }
@@ -105,7 +108,7 @@ fn time(for_ms: u32) -> Duration {
 
 async fn measure(shared: &Shared, connection: &Connection, probe: Probe) -> Result<ProbeReply, String> {
     match probe {
-        Probe::Usage => Err("it is answered at once".to_owned()),
+        Probe::Usage | Probe::SlowOps(_) => Err("it is answered at once".to_owned()),
         Probe::Disk { for_ms } => {
             let (store, asker) = (shared.probes.store.clone(), connection.clone());
             let is_wanted = move || asker.close_reason().is_none();

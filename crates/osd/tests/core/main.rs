@@ -10,6 +10,7 @@ mod loss;
 mod networks;
 mod pace;
 mod passing;
+mod queue;
 mod refill;
 mod reserve;
 mod scrub;

@@ -269,3 +269,19 @@ fn an_outvoted_primary_is_repaired() {
     assert_eq!(scrubbed(&mut world, "a").damaged, 0);
     assert_eq!(world.read(1, "a"), (ErrorCode::OK, vec![1; BLOCK]));
 }
+
+#[test]
+fn periodic_scrubs_keep_to_their_hours_and_requested_ones_do_not() {
+    let mut world = World::new(3, 3);
+    (world.config.scrub_after_ms, world.is_recorded) = (1_000, false);
+    // The world begins at 22:13 UTC.
+    world.change(|map| map.background.scrub_hours = cairn_types::Hours { from: 23, to: 6 });
+    world.start_all();
+    world.write(1, "a", 0, &[1; BLOCK]);
+    world.run(150 * SECOND);
+    assert_eq!(scrub(&mut world, "a", false).last, Timestamp(0));
+    let requested = scrubbed(&mut world, "a").last;
+    world.change(|map| map.background.scrub_hours.from = 22);
+    world.run(70 * SECOND);
+    assert!(Timestamp(0) < requested && requested < scrub(&mut world, "a", false).last);
+}

@@ -139,6 +139,11 @@ pub struct World {
     pub calls: BTreeMap<u64, Call>,
     /// Clients that send requests in the name of another session.
     pub claims: BTreeMap<u64, u64>,
+    /// Flags that clients add to their requests, and the keys of those that have their own.
+    pub flags: BTreeMap<u64, OpFlags>,
+    pub keys: BTreeMap<u64, KeyHash>,
+    /// Whether clients resend what is not answered for a while.
+    pub resends: bool,
     pub heard: Vec<(u64, ConnId, WatchEvent)>,
     pub backoffs: Vec<Backoff>,
     /// Effects for Ceph clients, each with the epoch of its OSD.
@@ -270,6 +275,9 @@ impl World {
             client_conns: BTreeMap::new(),
             calls: BTreeMap::new(),
             claims: BTreeMap::new(),
+            flags: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            resends: true,
             heard: Vec::new(),
             backoffs: Vec::new(),
             to_ceph: BTreeMap::new(),
@@ -946,7 +954,8 @@ impl World {
         self.next_conn += 1;
         let conn = ConnId(self.next_conn);
         self.client_conns.insert(conn, wanted);
-        self.drive(osd, Event::ClientOpened { conn, sender: sender(client, osd) });
+        let key = self.keys.get(&client).copied().unwrap_or(KEY);
+        self.drive(osd, Event::ClientOpened { conn, sender: Sender { key, ..sender(client, osd) } });
         Some(conn)
     }
 
@@ -1005,7 +1014,9 @@ impl World {
         call.attempt += 1;
         let attempt = call.attempt;
         let (client, pg) = (call.client, call.pg);
-        self.after(250 * MS, 400 * MS, Ev::Retry { tid, attempt });
+        if self.resends {
+            self.after(250 * MS, 400 * MS, Ev::Retry { tid, attempt });
+        }
         let local = self.local.filter(|_| attempt == 1);
         let Some(osd) = local.or(self.acting(pg).first().copied()) else { return };
         let Some(conn) = self.client_conn(client, osd) else { return };
@@ -1019,7 +1030,8 @@ impl World {
         let call = &self.calls[&tid];
         let makes_room =
             matches!(call.ops[..], [OpKind::Delete | OpKind::Zero { .. } | OpKind::Create { .. }]);
-        let flags = if makes_room { OpFlags::FULL_TRY } else { OpFlags::default() };
+        let flags =
+            if makes_room { OpFlags::FULL_TRY } else { self.flags.get(&client).copied().unwrap_or_default() };
         let request = OpRequest {
             request: RequestId {
                 client: self.claims.get(&client).copied().unwrap_or(client),
@@ -1137,7 +1149,7 @@ impl World {
         for seed in 0..8 {
             let pg = PgId { pool: POOL, seed };
             let acting = self.acting(pg);
-            assert_eq!(acting.len(), 3, "{pg}");
+            assert_eq!(acting.len(), usize::from(self.map().pools[&POOL].size), "{pg}");
             let group = &self.nodes[&acting[0]].store.durable.groups[&pg];
             let first = &group.objects;
             let tally = group.meta.as_ref().expect("a group").info.tally;

@@ -73,7 +73,11 @@ impl World {
                     }
                     DaemonNews::Digest { mgr: NAME.to_owned(), digest }
                 }
-                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) | Effect::Plan(_) => continue,
+                Effect::AskOverview
+                | Effect::AskOsdMap
+                | Effect::Rejected(_)
+                | Effect::Plan(_)
+                | Effect::NameImages(_) => continue,
                 Effect::Request(request) => {
                     self.calm_plans += u32::from(self.calm);
                     if self.calm_plans > CALM_PLANS_MAX {

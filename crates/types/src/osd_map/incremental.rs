@@ -66,6 +66,9 @@ pub struct OsdMapIncremental {
     /// Changes to [`OsdMap::shards`].
     #[serde(default, with = "Since::<3>")]
     pub shards: BTreeMap<PgId, Option<Vec<super::ShardSet>>>,
+    /// New [`OsdMap::background`]; `None` keeps it.
+    #[serde(default, with = "Since::<4>")]
+    pub background: Option<super::Background>,
 }
 
 impl OsdMapIncremental {
@@ -95,6 +98,7 @@ impl OsdMapIncremental {
             levels: None,
             ceph_since: None,
             shards: BTreeMap::new(),
+            background: None,
         }
     }
 }
@@ -125,6 +129,7 @@ impl OsdMap {
         map.flags = change.flags.unwrap_or(map.flags);
         map.ratios = change.ratios.unwrap_or(map.ratios);
         map.levels = change.levels.unwrap_or(map.levels);
+        map.background = change.background.unwrap_or(map.background);
         map.ceph_since = change.ceph_since.unwrap_or(map.ceph_since);
         if let Some(crush) = &change.crush {
             map.crush = crush.clone();
@@ -180,6 +185,7 @@ impl OsdMap {
         change.flags = (self.flags != next.flags).then_some(next.flags);
         change.ratios = (self.ratios != next.ratios).then_some(next.ratios);
         change.levels = (self.levels != next.levels).then_some(next.levels);
+        change.background = (self.background != next.background).then_some(next.background);
         change.ceph_since = (self.ceph_since != next.ceph_since).then_some(next.ceph_since);
         change.crush = (self.crush != next.crush).then(|| next.crush.clone());
         change.pool_max = (self.pool_max != next.pool_max).then_some(next.pool_max);

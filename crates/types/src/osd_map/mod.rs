@@ -7,6 +7,7 @@
 //! | one OSD, one pool | `osd`, `pool` |
 //! | erasure coding | `coding` |
 //! | flags | `flags` |
+//! | priority of recovery; hours of scrubs | `background` |
 //! | clients that OSDs reject | `blocklist`, `subnet` |
 //! | who may connect, and do what | `auth` |
 //! | levels that daemons and clients must have | `levels` |
@@ -14,6 +15,7 @@
 //! | difference between two epochs | `incremental` |
 
 mod auth;
+mod background;
 mod blocklist;
 mod check;
 mod coding;
@@ -27,6 +29,7 @@ mod pool;
 mod subnet;
 
 pub use auth::{AuthEntity, AuthKey, KeyHash, ParseKeyHashError, PoolAccess, Rights};
+pub use background::{Background, Hours, RecoveryPriority};
 pub use blocklist::{BlocklistEntry, Fenced, ParseFencedError};
 pub use coding::{Code, Coding, CodingStat, Holder, Pressure, ShardLoads, ShardSet};
 pub use crush::CrushBlob;
@@ -138,6 +141,9 @@ pub struct OsdMap {
     /// Holders of the shards of erasure-coded data. No list is empty.
     #[serde(default, with = "Since::<3>")]
     pub shards: SharedMap<PgId, Vec<ShardSet>>,
+    /// A copy of the settings for recovery and scrubs.
+    #[serde(default, with = "Since::<4>")]
+    pub background: Background,
 }
 
 /// Reason for which a map or a change is invalid.
@@ -263,6 +269,7 @@ impl OsdMap {
             levels: Levels::default(),
             ceph_since: None,
             shards: SharedMap::new(),
+            background: Background::default(),
         }
     }
 

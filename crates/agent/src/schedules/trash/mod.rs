@@ -7,7 +7,7 @@ mod sweep;
 
 use cairn_admin::session::OPERATION_TIMEOUT;
 use cairn_client::{Client, ClientOptions, ObjectIo, image};
-use cairn_mgr::TrashCall;
+use cairn_mgr::{ImageCall, TrashCall};
 use cairn_types::PoolId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -50,7 +50,7 @@ impl Connector {
 pub async fn empty(
     options: ClientOptions,
     mut follows: watch::Receiver<bool>,
-    mut calls: mpsc::Receiver<TrashCall>,
+    mut calls: mpsc::Receiver<ImageCall>,
 ) {
     let connector = Arc::new(Connector { options, current: Mutex::default() });
     // Each wakes the task of a pool, which ends when it is dropped.
@@ -90,10 +90,15 @@ pub async fn empty(
 }
 
 /// Returns the pool whose trash has new work.
-async fn answer(
-    connector: Arc<Connector>,
-    TrashCall { client, command, mut reply }: TrashCall,
-) -> Option<PoolId> {
+async fn answer(connector: Arc<Connector>, call: ImageCall) -> Option<PoolId> {
+    let TrashCall { client, command, mut reply } = match call {
+        ImageCall::Trash(call) => call,
+        ImageCall::Names(images, reply) => {
+            let client = connector.client().await.ok()?;
+            _ = reply.send(super::names::look_up(&client, images).await);
+            return None;
+        }
+    };
     let run = async {
         commands::run(&*connector.client().await.map_err(commands::failed)?, &client, command).await
     };

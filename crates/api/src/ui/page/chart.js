@@ -18,6 +18,7 @@ const CHARTS = {
   'Memory usage': { memory_used_bytes: '' },
   IOPS: { read_ops_per_s: 'Read', write_ops_per_s: 'Write' },
   'Disk throughput': { read_bytes_per_s: 'Read', write_bytes_per_s: 'Write' },
+  'Latency, p99': { read_p99_us: 'Read', write_p99_us: 'Write' },
   'Network traffic': { net_in_bytes_per_s: 'In', net_out_bytes_per_s: 'Out' },
   'Load average': { load: '' },
   'Space in use': { used_bytes: '' },
@@ -43,7 +44,7 @@ export const periods = () => choices('Period', 'last', PERIODS, chosen('last', P
 export const metricsPath = (of, points = 180) => `figures?${new URLSearchParams({ of, last: chosen('last', PERIODS), points: String(points) })}`;
 
 /**
- * All charts of a VM or a machine, with the choice of the period.
+ * All charts of a VM, a machine or an image, with the choice of the period.
  * @param {string} of
  */
 export const metrics = (of) => [h('div', { class: 'heading' }, h('h2', null, 'Metrics'), periods()), watched(metricsPath(of), CALM_MS, charts)];

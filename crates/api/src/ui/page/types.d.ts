@@ -69,6 +69,16 @@ interface Backups { targets: Target[]; backups: Backup[] }
 interface StateChange { kind: string; name: string; time_ms: number; state: string; node: string | null; reason: string; duration_ms: number | null }
 interface Availability { availability: { last: string; percent: number | null; down_ms: number; outages: number }[]; events: StateChange[] }
 interface AuditEntry { id: number; at_ms: number; who: string; command: string; state: string; failure: string | null }
+interface LogEntry { id: number; time_ms: number; level: string; source: string; text: string }
+interface Limit { name: string; value: number; source: string }
+interface Consumer {
+  name: string; clients: string[]; read_ops_per_s: number; write_ops_per_s: number; read_bytes_per_s: number; write_bytes_per_s: number;
+  read_p99_us: number; write_p99_us: number;
+}
+interface SlowOperation {
+  osd: number; time_ms: number; pending: boolean; client: string; kind: string; bytes: number; target: string; total_us: number; cause: string;
+  peer: number | null;
+}
 interface Operation {
   key: string; user: string; command: string; state: string; began_ms: number; ended_ms: number | null; percent: number | null;
   detail: string; output: string; run: string | null; tasks: { task: number; node: string; work: string; state: string }[];

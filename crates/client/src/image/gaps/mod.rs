@@ -18,7 +18,7 @@ use super::names::data_object;
 use super::{ImageError, Inner, Piece};
 use crate::io::{ObjectIo, OpAnswer};
 use cairn_wire::ceph::Reader;
-use cairn_wire::op::{Op, OpKind};
+use cairn_wire::op::{Op, OpFlags, OpKind};
 use cairn_wire::rbd::gaps::{FEATURE_PARTIAL_COPY_UP, GET, Parts};
 
 /// Operation that returns the gaps, and lets the following ones touch them.
@@ -40,7 +40,7 @@ impl<I: ObjectIo> Inner<I> {
 
     /// The gaps of an object in the version that is read; `None` if it does not exist.
     pub async fn gaps_of(&self, object: u64) -> Result<Option<Parts>, ImageError> {
-        Ok(self.with_gaps(object, None).await?.map(|(gaps, _)| gaps))
+        Ok(self.with_gaps(object, None, OpFlags::default()).await?.map(|(gaps, _)| gaps))
     }
 
     /// Asks for the gaps of an object, in one request with another operation.
@@ -48,10 +48,13 @@ impl<I: ObjectIo> Inner<I> {
         &self,
         object: u64,
         op: Option<OpKind>,
+        flags: OpFlags,
     ) -> Result<Option<(Parts, OpAnswer)>, ImageError> {
         let (name, generation) = (data_object(&self.object_prefix, object), self.gaps.generation());
         let ops = std::iter::once(get_gaps()).chain(op.map(Op::from)).collect();
-        let Some(answer) = self.read_object_with(&name, self.version(), ops).await? else { return Ok(None) };
+        let Some(answer) = self.read_object_with(&name, self.version(), ops, flags).await? else {
+            return Ok(None);
+        };
         let gaps = output(&answer, 0).and_then(|gaps| Parts::decode(&mut Reader::new(gaps)));
         let gaps = self.gaps.all() & well_formed(gaps, &self.name, "gaps", &name)?;
         self.gaps.learn(object, gaps, generation);
@@ -66,16 +69,23 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Reads an extent that may have both gaps and data. Returns `None` if its object does not exist.
-    pub async fn read_around_gaps(&self, extent: Extent) -> Result<Option<Vec<Piece>>, ImageError> {
+    pub async fn read_around_gaps(
+        &self,
+        extent: Extent,
+        flags: OpFlags,
+    ) -> Result<Option<Vec<Piece>>, ImageError> {
         let read = OpKind::Read { offset: extent.offset, len: extent.len };
-        let Some((gaps, answer)) = self.with_gaps(extent.object, Some(read)).await? else { return Ok(None) };
+        let Some((gaps, answer)) = self.with_gaps(extent.object, Some(read), flags).await? else {
+            return Ok(None);
+        };
         let (own, version) = (self.pieces_of(extent, &answer)?, Some(answer.user_version));
         let gaps = gaps.touching(extent.bytes()).ranges();
         let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
             return self.verify_object(extent.object, version).await.map(|()| Some(own));
         };
         let (start, end) = (first.0.max(extent.offset), (last.0 + last.1).min(extent.bytes().end));
-        let parent = self.read_parent(Extent { offset: start, len: end - start, ..extent }, version).await?;
+        let parent =
+            self.read_parent(Extent { offset: start, len: end - start, ..extent }, version, flags).await?;
         let (mut pieces, mut at) = (Vec::new(), extent.offset);
         for (offset, len) in gaps {
             let (from, to) = (offset.max(start), (offset + len).min(end));

@@ -12,7 +12,7 @@ mod samples;
 
 pub use file::FileError;
 pub use ring::{Point, Resolution, Ring};
-pub use samples::{Sample, load_samples, samples};
+pub use samples::{Sample, io_samples, load_samples, samples};
 
 use cairn_types::Timestamp;
 use std::collections::BTreeMap;
@@ -41,6 +41,9 @@ const LOAD_RESOLUTIONS: [Resolution; 4] = [
 
 /// Maximum number of such series: 66 MB, for 1,000 VMs and machines.
 const LOAD_SERIES_MAX: usize = 6000;
+
+/// The same for the I/O of pools and images: 26 MB, for 400 of them.
+const IO_SERIES_MAX: usize = 2400;
 
 /// A series that has no news for this time makes room for a new one, in seconds.
 const SILENT_S: u64 = 3600;
@@ -79,6 +82,12 @@ impl Figures {
     /// For the load of VMs and machines: more series, with fewer points.
     pub fn for_loads() -> Self {
         Figures { resolutions: LOAD_RESOLUTIONS, series_max: LOAD_SERIES_MAX, series: BTreeMap::new() }
+    }
+
+    /// For the I/O of pools and images. The images that are among the busiest change, so they must not use up the room
+    /// of others.
+    pub fn for_io() -> Self {
+        Figures { series_max: IO_SERIES_MAX, ..Figures::for_loads() }
     }
 
     /// Adds samples of this moment.

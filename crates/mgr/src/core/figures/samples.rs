@@ -2,11 +2,14 @@
 
 use cairn_mon_api::NodeStatus;
 use cairn_mon_api::load::{Counters, series_of};
-use cairn_types::{Digest, PoolId};
+use cairn_types::{Digest, ImageKey, Load, PoolId};
 use std::collections::BTreeMap;
 
 /// The part of the cluster that is all of it.
 const CLUSTER: &str = "cluster";
+
+/// The busiest images whose load is recorded at each moment.
+const IMAGES_MAX: usize = 50;
 
 /// One figure at one moment.
 #[derive(Clone, PartialEq, Debug)]
@@ -57,6 +60,30 @@ pub fn samples(
         }
     }
     samples
+}
+
+/// The I/O of all pools and of the busiest images at this moment.
+pub fn io_samples(digest: &Digest, pools: &BTreeMap<PoolId, String>) -> Vec<Sample> {
+    let of_pools =
+        pools.iter().map(|(id, name)| (format!("pool {name}"), digest.load.pools.get(id).copied()));
+    let of_images = digest.load.images.iter().take(IMAGES_MAX).filter_map(|image| {
+        let ImageKey { pool, namespace, .. } = &image.key;
+        let (pool, slash) = (pools.get(pool)?, if namespace.is_empty() { "" } else { "/" });
+        Some((format!("image {pool}{slash}{namespace}/{}", image.name.as_ref()?), Some(image.load)))
+    });
+    let each = |(of, load): (String, Option<Load>)| {
+        let Load { read, write } = load.unwrap_or_default();
+        let values = [
+            ("read_ops_per_s", read.ops_per_s() as f32),
+            ("write_ops_per_s", write.ops_per_s() as f32),
+            ("read_bytes_per_s", read.bytes_per_s as f32),
+            ("write_bytes_per_s", write.bytes_per_s as f32),
+            ("read_p99_us", read.p99_us as f32),
+            ("write_p99_us", write.p99_us as f32),
+        ];
+        values.map(|(what, value)| Sample { of: of.clone(), what, value })
+    };
+    of_pools.chain(of_images).flat_map(each).collect()
 }
 
 /// The load of all machines and VMs at this moment.

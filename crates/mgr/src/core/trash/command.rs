@@ -54,7 +54,6 @@ impl Level {
 impl Command {
     /// Reads the JSON that a client has sent.
     pub fn parse(json: &str) -> Result<Command, Refusal> {
-        // That of `rbd perf` is not valid.
         let arguments: Value =
             serde_json::from_str(json).map_err(|_| unknown_command("use `cairn --help`"))?;
         let text = |name: &str| arguments[name].as_str().filter(|text| !text.is_empty());

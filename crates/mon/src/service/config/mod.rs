@@ -6,7 +6,7 @@ use super::transaction::{changes, set};
 use super::{ApplyError, Genesis, Refusal, clip};
 use cairn_mon_api::message::MonSubscribe;
 use cairn_mon_api::{
-    Config, ConfigCommand, ConfigSection, OPTIONS, OptionKind, OptionSpec, Publication, Query, Reading, Reply,
+    Config, ConfigCommand, ConfigSection, OPTIONS, OptionSpec, Publication, Query, Reading, Reply,
 };
 use cairn_types::{EntityName, Timestamp};
 use std::collections::BTreeMap;
@@ -56,10 +56,7 @@ impl Command<Config> for ConfigCommand {
                     return Err(Refusal::NoOption { option: clip(option), known });
                 };
                 if value.len() > CONFIG_VALUE_LEN_MAX || spec.parse(value).is_none() {
-                    let wanted = match spec.kind {
-                        OptionKind::Integer { min, max } => format!("a whole number from {min} to {max}"),
-                        OptionKind::Share => "a share from 0 to 1 such as 0.75".to_owned(),
-                    };
+                    let wanted = spec.expected();
                     return Err(Refusal::BadValue { option: spec.name, value: clip(value), wanted });
                 }
                 let key = (section.clone(), option.clone());

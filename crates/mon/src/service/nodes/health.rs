@@ -77,7 +77,7 @@ fn check_addresses(view: View<'_>, health: &mut Health) {
 }
 
 /// Formats a duration in its largest unit: `40 s`, `12 min`, `5 h`, `3 days`.
-pub(in crate::service) fn duration(ms: u64) -> String {
+pub(crate) fn duration(ms: u64) -> String {
     match ms / 1_000 {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds / 60),

@@ -4,7 +4,7 @@ mod basic;
 pub(crate) mod clocks;
 pub(super) mod crashes;
 pub(crate) mod disks;
-pub(super) mod health;
+pub(crate) mod health;
 mod keys;
 pub mod machine;
 mod reports;

@@ -15,6 +15,9 @@ use cairn_types::{Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, SharedMap};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Reporters that the log names.
+const REPORTERS_NAMED: usize = 4;
+
 /// The result of checking the reports about an OSD.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
@@ -114,12 +117,16 @@ struct Case {
     up_from: Epoch,
     /// For each reporter, the leader's monotonic time in milliseconds at which its report expires.
     reporters: BTreeMap<OsdId, u64>,
+    /// What the last of them has reported.
+    evidence: Evidence,
 }
 
 /// The valid reports by target.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Reports {
     cases: BTreeMap<OsdId, Case>,
+    /// What OSDs have reported about themselves, and when that expires.
+    own: BTreeMap<OsdId, (Evidence, u64)>,
 }
 
 impl Reports {
@@ -140,20 +147,35 @@ impl Reports {
             }
             Evidence::Silence { for_ms } if for_ms < rules.grace_ms => return Verdict::Ignored,
             Evidence::Unanswered { for_ms } if for_ms < rules.unanswered_ms() => return Verdict::Ignored,
-            Evidence::DiskHangs { .. } => return rules.dead(),
+            Evidence::DiskHangs { .. } => {
+                self.own.insert(target, (evidence, at_ms + REPORT_LIFETIME_MS));
+                return rules.dead();
+            }
             Evidence::Silence { .. }
             | Evidence::Unanswered { .. }
             | Evidence::Refused
             | Evidence::Contradiction => {}
         }
-        let case = self.cases.entry(target).or_insert(Case { up_from, reporters: BTreeMap::new() });
+        let case = self.cases.entry(target).or_insert(Case { up_from, reporters: BTreeMap::new(), evidence });
         if case.up_from != up_from {
-            *case = Case { up_from, reporters: BTreeMap::new() };
+            *case = Case { up_from, reporters: BTreeMap::new(), evidence };
         }
         if case.reporters.len() < MAX_REPORTERS || case.reporters.contains_key(&reporter) {
             case.reporters.insert(reporter, at_ms + REPORT_LIFETIME_MS);
+            case.evidence = evidence;
         }
         self.judge(target, rules, at_ms)
+    }
+
+    /// The reports about an OSD, in words.
+    pub fn describe(&self, target: OsdId, at_ms: u64) -> Option<String> {
+        if let Some((evidence, _)) = self.own.get(&target).filter(|(_, until)| *until > at_ms) {
+            return Some(format!("{evidence}, as it reports itself"));
+        }
+        let case = self.cases.get(&target).filter(|case| !case.reporters.is_empty())?;
+        let reporters: Vec<_> = case.reporters.keys().take(REPORTERS_NAMED).map(OsdId::to_string).collect();
+        let more = if case.reporters.len() > REPORTERS_NAMED { " and others" } else { "" };
+        Some(format!("{}, as reported by {}{more}", case.evidence, reporters.join(", ")))
     }
 
     /// Whether a report of `reporter` about `target` holds.
@@ -189,6 +211,7 @@ impl Reports {
             let info = rules.map.osds.get(target);
             !case.reporters.is_empty() && info.is_some_and(|info| info.up && info.up_from == case.up_from)
         });
+        self.own.retain(|_, (_, until)| *until > at_ms);
         let targets = self.cases.keys().copied();
         targets.filter(|target| self.judge(*target, rules, at_ms) == Verdict::Dead).collect()
     }

@@ -161,6 +161,10 @@ impl Working {
         self.osd_map.pools.get(&id).map(|pool| pool.name.clone()).ok_or_else(gone)
     }
 
+    pub(super) fn set_background(&mut self, background: cairn_types::Background) {
+        self.osd_map.background = background;
+    }
+
     /// The cluster's level after the requests so far.
     pub(super) fn level(&self) -> Level {
         self.osd_map.levels.cluster

@@ -116,6 +116,14 @@ impl Watch {
         (verdict, (verdict == Verdict::Dead).then_some(Request::Leader(dead)))
     }
 
+    /// What speaks for the failure of an OSD, in words.
+    pub fn evidence_against(&self, osd: OsdId, now: Steady) -> Option<String> {
+        let silent_ms = self.last_seen.get(&osd).map(|(_, at)| ms(now).saturating_sub(*at));
+        let silence = silent_ms.filter(|silent_ms| *silent_ms >= BEACON_GRACE_MS);
+        let silence = silence.map(|ms| format!("the monitors have not heard of it for {} s", ms / 1_000));
+        self.reports.describe(osd, ms(now)).or(silence)
+    }
+
     /// The host of an OSD, if the report of one other host suffices to mark the OSD down.
     pub fn host_judged_alone(&self, osd: OsdId) -> Option<String> {
         (self.hosts.needed(osd) == 1).then(|| self.hosts.topology.host(osd).into_owned())

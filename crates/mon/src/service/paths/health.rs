@@ -74,6 +74,18 @@ impl Paths {
         found
     }
 
+    /// The faulty paths of an OSD's machine in words, if that was chosen to be kept down.
+    pub fn evidence_against(&self, osd: cairn_types::OsdId, now: Steady) -> Option<String> {
+        let host = Some(self.topology.host(osd)).filter(|host| self.culprits.contains(&**host))?;
+        let own = self.public().filter(|(_, path)| path.is_faulty(ms(now))).filter_map(|(hosts, path)| {
+            let end = hosts.iter().position(|name| *name == host)?;
+            Some((hosts[1 - end], (end, path)))
+        });
+        let (others, paths): (Vec<_>, Vec<_>) = own.unzip();
+        let (what, _) = describe(&host, &others.join(", "), &paths);
+        (!paths.is_empty()).then(|| format!("{what}, so {host} is kept down"))
+    }
+
     fn find_on(&self, network: Network, state: &ClusterState, now: u64, found: &mut Findings) {
         let up = self.up(state);
         let is_shown = |hosts: &[String; 2], path: &Path| {

@@ -189,10 +189,11 @@ impl Osd {
                 Some((_, work, _)) => free[usize::from(work == Work::Convert)] -= 1,
                 None if ready.binary_search(pgid).is_err() => {}
                 None => {
-                    // Moves go first. Other passes take turns, so that endless folding starves no scrub.
+                    // Moves go first, and among them those without a spare shard. Other passes take turns, so that endless folding starves no scrub.
                     let rank = |work, pass: &Pass| {
                         (
                             work > Work::Reconcile || work == Work::Reconcile && !work_queue.has_target(),
+                            work > Work::Reconcile || !lacks_spare_shard(&map, *pgid),
                             pass.not_before,
                             work,
                         )
@@ -234,12 +235,13 @@ impl Osd {
             work_queue.rebase(basis, pg, now);
         }
         self.take_over(pgid);
+        let may_scrub = self.may_scrub_now(pgid);
         let (work_queue, group) = (self.coding.work_queues.get_mut(&pgid)?, self.pgs.get(&pgid)?);
         let pg = &group.pg;
         work_queue.follow(pg, now);
         work_queue.plan_rebuild(now);
         let is_whole = map.used_shard_sets(pgid).all(|set| set.is_whole(map));
-        match group.scrub_place.as_ref().filter(|place| place.is_at_shards && is_whole) {
+        match group.scrub_place.as_ref().filter(|place| place.is_at_shards && is_whole && may_scrub) {
             Some(place) => {
                 let sum = Progress { next: place.after.clone(), ..Progress::default() };
                 work_queue.passes.entry(Work::Scrub).or_insert(Pass { sum, ..Pass::default() });
@@ -415,6 +417,7 @@ impl Osd {
         if let (Work::Scrub, Ok(page)) = (work, &result) {
             paced_us = self.shards_scrubbed(pgid, page);
         }
+        let (moving_percent, restoring_percent) = (self.pause_percent(false), self.pause_percent(true));
         let (Some(work_queue), Some(map)) = (self.coding.work_queues.get_mut(&pgid), self.maps.current())
         else {
             return;
@@ -423,12 +426,10 @@ impl Osd {
         let percent = match work {
             Work::Scrub if !self.scrubs.is_requested(pgid) => 100,
             Work::Convert if has_clients && work_queue.basis.sets.is_empty() => COUNT_PAUSE_PERCENT,
-            Work::Reconcile | Work::Rebuild if has_clients && is_degraded => {
-                u64::from(self.config.restore_pause_percent)
-            }
-            Work::Reconcile | Work::Rebuild | Work::Scrub if has_clients => {
-                100 * u64::from(self.config.recovery_pause)
-            }
+            Work::Scrub if has_clients => 100 * crate::core::scrub::REQUESTED_PAUSE,
+            Work::Reconcile | Work::Rebuild if lacks_spare_shard(map, pgid) => 0,
+            Work::Reconcile | Work::Rebuild if has_clients && is_degraded => restoring_percent,
+            Work::Reconcile | Work::Rebuild if has_clients => moving_percent,
             _ => 0,
         };
         // A page that has waited for a dead peer has not loaded anything.
@@ -471,6 +472,12 @@ impl Osd {
             matches!(work_queue.task, Some((_, Work::Reconcile | Work::Rebuild, _)))
         })
     }
+}
+
+/// Whether a PG is being given a shard, and the loss of one more would lose data.
+fn lacks_spare_shard(map: &OsdMap, pgid: PgId) -> bool {
+    map.used_shard_sets(pgid)
+        .any(|set| set.has_target() && set.serving(map).count() <= usize::from(set.code.data))
 }
 
 /// Whether a canary takes a PG for settled that is not.

@@ -176,6 +176,7 @@ fn canaries_are_found() {
     for (canary, findings) in [
         (Canary::PassOnTryAgain, &["error"][..]),
         (Canary::OvertakeRefusedWrite, &["early"]),
+        (Canary::DequeueBehindRefused, &["early"]),
         (Canary::ApplyResendTwice, &["repeated"]),
         (Canary::ForgetTrimmedRequests, &["repeated"]),
         (Canary::DropInEachInterval, &["early", "unanswered"]),

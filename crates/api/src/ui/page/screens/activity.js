@@ -1,22 +1,33 @@
 // @ts-check
-/** The work that machines do for the cluster. */
+/** The work that machines do for the cluster, and its log. */
 import { at, change } from '../api.js';
 import { open } from '../dialog.js';
 import { h } from '../draw.js';
+import { choices, chosen } from '../layout.js';
+import { clusterLog, slowOperations } from '../log.js';
 import { age, button, may, state, table } from '../parts.js';
 import { LIVE_MS, watch } from '../watch.js';
 
 /** The actions that run, and the newest others. */
 export const OPERATIONS = 'operations?last=50';
 
+const TABS = { tasks: 'Tasks and changes', log: 'Cluster log', slow: 'Slow operations' };
+
 /** @param {any} data */
-export function activity({ me, status, tasks, activity: changes }) {
+export function activity(data) {
+  const hasTabs = data.me.sees.includes('/');
+  const tab = hasTabs ? chosen('tab', TABS) : 'tasks';
+  const view = { log: clusterLog, slow: slowOperations }[tab] ?? work;
+  return [h('h1', null, 'Activity'), hasTabs && choices('Activity', 'tab', TABS, tab), view(data)];
+}
+
+/** @param {any} data */
+function work({ me, status, tasks, activity: changes }) {
   /** @type {Operation[]} */
   const operations = watch(OPERATIONS, LIVE_MS) ?? [];
   // The others are among the tasks.
   const running = operations.filter((it) => it.state === 'running' && !it.tasks.length);
   return [
-    h('h1', null, 'Activity'),
     running.length > 0 && table('Running actions', ['Command', 'User', 'State', '>Age', ''], running.map((it) => [
       h('code', null, it.command), it.user, outcome({ ...it, step: it.detail }), age(it.began_ms, status.time), stopAction(it, me) || '']), ''),
     table('Tasks', ['>Task', 'Machine', 'Description', 'State', '>Age', 'User', 'Command', ''],

@@ -2,9 +2,11 @@
 /** One image and its snapshots. */
 import { confirm } from '../action.js';
 import { at, change } from '../api.js';
+import { metrics } from '../chart.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { facts } from '../layout.js';
+import { editLimits, limitsInWords, limitsPath } from '../load.js';
 import { age, bytes, button, download, exactSize, may, table } from '../parts.js';
 import { create as createVm } from '../vm/create.js';
 import { SLOW_MS, watch, watched } from '../watch.js';
@@ -28,11 +30,13 @@ export function image({ me, status }, query) {
   const stored = watch(imagesOf(pool), SLOW_MS)?.find((/** @type {StoredImage} */ it) => it.pool === pool && it.name === name && it.used_by);
   // The disks of a VM are changed on its page.
   const isResizable = stored && !stored.used_by.some((user) => user.startsWith('VM '));
+  const limits = stored && watch(limitsPath(pool, name), SLOW_MS);
   return [
     h('div', { class: 'heading' }, h('h1', null, full), isMine && [button('Create a snapshot', () => create(pool, name, status.time)),
-      isResizable && button('Resize', () => resize(stored)), button('Rename', () => rename(pool, full)),
+      isResizable && button('Resize', () => resize(stored)), button('Rename', () => rename(pool, full)), button('Limits', () => editLimits(pool, name)),
       stored?.parent && button('Flatten', () => flatten(full)), download(at`images/${pool}/${name}`)]),
-    stored && h('section', { key: 'facts', class: 'card' }, facts({ Size: bytes(stored.size), 'Used by': stored.used_by.join(', ') || 'nothing' })),
+    stored && h('section', { key: 'facts', class: 'card' },
+      facts({ Size: bytes(stored.size), 'Used by': stored.used_by.join(', ') || 'nothing', Limits: limits && limitsInWords(limits) })),
     watched(path, SLOW_MS, (snapshots) => table('Snapshots', ['Name', '>Age', '>Size', '>Clones', ''],
       snapshots.map((/** @type {any} */ snapshot) => [snapshot.snapshot, age(snapshot.created_ms, status.time), bytes(snapshot.size), snapshot.clones,
         isMine ? [may(me, '/vms') && button('Create a VM', () => createVm(me, `${full}@${snapshot.snapshot}`), `from ${snapshot.snapshot}`),
@@ -40,6 +44,7 @@ export function image({ me, status }, query) {
           button('Remove', () => remove(pool, name, snapshot.snapshot), snapshot.snapshot),
           download(at`images/${pool}/${name}/snapshots/${snapshot.snapshot}`, snapshot.snapshot)] : '']),
       'There are none.')),
+    stored && metrics(`image ${full}`),
   ];
 }
 

@@ -4,6 +4,7 @@ import { charts, metricsPath } from '../chart.js';
 import { h } from '../draw.js';
 import { events } from '../events.js';
 import { card, count, gauge, linkTo, tile } from '../layout.js';
+import { busiestImages } from '../load.js';
 import { age, bytes, state, table, words } from '../parts.js';
 import { problems } from '../problems.js';
 import { badge, health, isMachine, machineStatus, usage, vmStatus } from '../status.js';
@@ -11,6 +12,7 @@ import { CALM_MS, watch, watched } from '../watch.js';
 
 /** VMs that the overview has room for. */
 const VMS_MAX = 8;
+const IMAGES_MAX = 5;
 
 /** @param {any} data */
 export function overview({ me, status, nodes, vms, df, 'safe-to-stop': stops }) {
@@ -26,6 +28,7 @@ export function overview({ me, status, nodes, vms, df, 'safe-to-stop': stops }) 
       table('Machines', ['Name', 'State', '>VMs', 'Load', 'Memory'], machines.map((machine) => [linkTo('machine', machine.name), badge(machineStatus(machine)),
         vms.filter((/** @type {Vm} */ { node }) => node === machine.name).length, ...usage(machine, true)]), 'There are none.')),
     h('div', { key: 'charts' }, watched(metricsPath('cluster', 60), CALM_MS, (answer) => charts(answer, ['IOPS', 'Disk throughput', 'Space in use'], { used_bytes: status.usage.total_bytes }))),
+    busiestImages(IMAGES_MAX),
     h('div', { key: 'rest', class: 'cards two' },
       events(status.time),
       h('div', { class: 'stack' },

@@ -5,6 +5,7 @@ import { at, change, upload } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { count, gauge, linkTo } from '../layout.js';
+import { busiestImages, editLimits } from '../load.js';
 import { bytes, button, may, state, table } from '../parts.js';
 import { imageKind } from '../vm/fields.js';
 import { CALM_MS, LIVE_MS, SLOW_MS, forget, watch, watched } from '../watch.js';
@@ -13,6 +14,7 @@ import { downloadImage, editCoding, editPool } from './pool.js';
 
 /** Copies of a new pool, if there are OSDs for them. */
 const COPIES = 3;
+const BUSIEST_MAX = 9;
 
 /** A pool's code, with the progress of a change. @param {string | null} code @param {any} coding */
 const codeOf = (code, coding) => h('span', { title: coding?.summary }, code ?? 'off',
@@ -37,8 +39,9 @@ export function storage({ me, status, pools, df: slow }) {
         codeOf(coding, space.get(name)?.coding), pg_num, stats?.objects, bytes(stats?.space?.provisioned_bytes), bytes(stats?.stored_bytes),
         bytes(stats?.used_bytes), bytes(space.get(name)?.saved_bytes), bytes(space.get(name)?.writable_bytes), application,
         changes(name) ? [may(me, '/pools') && [button('Edit', () => editPool(pools[index]), name), button('Coding', () => editCoding(pools[index]), name)],
-          button('Remove', () => removePool(name), name)] : '']),
+          button('Limits', () => editLimits(name), name), button('Remove', () => removePool(name), name)] : '']),
       'There are none.'),
+    busiestImages(BUSIEST_MAX),
     watched('images', SLOW_MS, (images) => table('Images', ['Name', 'Type', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
       images.map((/** @type {any} */ image) => {
         if (image.failure) return [`${image.pool}/*`, null, null, null, state(image.failure, false), null, ''];
