@@ -98,7 +98,8 @@ fn blocks(document: &str) -> Vec<String> {
 /// Commands in the first cells of the tables in `docs/reference/output.md`. They omit `cairn`, and mark optional
 /// parts and choices.
 fn usages(document: &str) -> Vec<String> {
-    let cells = document.lines().filter_map(|line| line.strip_prefix("| `"));
+    let tables = document.split("\n\n").filter(|table| !table.starts_with("| code |"));
+    let cells = tables.flat_map(str::lines).filter_map(|line| line.strip_prefix("| `"));
     let cells = cells
         .map(|line| line.replace("\\|", "\u{1}"))
         .map(|line| line.split(" |").next().unwrap_or_default().to_owned());

@@ -14,7 +14,8 @@ fn cairn(dir: &Path, arguments: &[&str]) -> Output {
 fn refused(output: &Output, says: &str) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(error.starts_with("cairn: ") && error.lines().count() == 1 && error.contains(says), "{error}");
+    let has_form = error.starts_with("cairn: ") || error.starts_with(r#"{"error":{"code":"#);
+    assert!(has_form && error.lines().count() == 1 && error.contains(says), "{error}");
     assert!(output.stdout.is_empty());
 }
 

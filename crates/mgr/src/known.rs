@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Known {
-    /// The addresses of all mgrs that it has heard of, by their names without `mgr.`.
+    /// The addresses of all mgrs that it has learned of, by their names without `mgr.`.
     pub mgrs: BTreeMap<String, SocketAddrs>,
     /// The OSD map, for people.
     pub osd_map: String,

@@ -187,7 +187,7 @@ fn a_resend_to_another_monitor_after_the_leader_died_gets_the_first_answer() {
     world.crash(leader);
     let other = MonId(if leader == MonId(1) { 2 } else { 1 });
     let again = world.ask(other, once(2, 0), request.clone());
-    assert_eq!(first, Answer::Done { reply: Reply::Snap { snap: SnapId(1) }, version: 2 });
+    assert_eq!(snap_of(Some(&first)), 1);
     let Answer::Done { reply, .. } = again else { panic!("{again:?}") };
     assert_eq!(reply, Reply::Snap { snap: SnapId(1) });
     let next = world.ask(other, once(3, 2), request);
@@ -452,6 +452,8 @@ fn snap_of(answer: Option<&Answer>) -> u64 {
 /// call.
 fn leader_cut_off_with_an_entry(seed: u64) -> (World, MonId, MonId, u64) {
     let mut world = calm_by(seed, 3);
+    // The cluster log has an entry of its own in progress at first.
+    world.run_ms(1_000);
     let old = world.leader().expect("a leader");
     world.isolate(old);
     let call = world.call(old, Call::Change { once: once(50, 0), request: snap() });
@@ -520,7 +522,8 @@ fn idle_followers_flush_only_to_check_their_disks() {
     let mut world = World::new(7, 3);
     assert!(world.run_until_true(5_000, |world| world.leader().is_some()));
     assert!(matches!(world.ask(MonId(0), once(1, 0), make_pool()), Answer::Done { .. }));
-    world.run_ms(1_000);
+    // Until the cluster log has all that health says.
+    world.run_ms(300_000);
     let (leader, before) = (world.leader(), world.writes);
     world.run_ms(20 * cairn_mon::monitor::DISK_CHECK_MS);
     let writes = world.writes - before;

@@ -1,4 +1,4 @@
-//! This machine's client in `cairn bench cluster --report`.
+//! This machine's client in the report of `cairn bench cluster`.
 
 use anyhow::ensure;
 use cairn_admin::host::{BENCH_APPLICATION, RemoteLoad};

@@ -69,7 +69,8 @@ pub async fn set_priority(client: &Client, priority: RecoveryPriority) -> anyhow
             option: PRIORITY.into(),
             value: priority.to_string(),
         };
-        let advice = format!("cannot change a setting; do so with `cairn config set {PRIORITY} {priority}`");
+        let advice =
+            format!("cannot change a setting; do so with `cairn config set recovery_priority {priority}`");
         client.mon().change(Request::Config(set)).await.context(advice)?;
     }
     Ok(())

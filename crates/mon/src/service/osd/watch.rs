@@ -120,7 +120,7 @@ impl Watch {
     pub fn evidence_against(&self, osd: OsdId, now: Steady) -> Option<String> {
         let silent_ms = self.last_seen.get(&osd).map(|(_, at)| ms(now).saturating_sub(*at));
         let silence = silent_ms.filter(|silent_ms| *silent_ms >= BEACON_GRACE_MS);
-        let silence = silence.map(|ms| format!("the monitors have not heard of it for {} s", ms / 1_000));
+        let silence = silence.map(|ms| format!("it has not reported to the monitors for {} s", ms / 1_000));
         self.reports.describe(osd, ms(now)).or(silence)
     }
 

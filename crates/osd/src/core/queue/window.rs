@@ -45,6 +45,8 @@ struct Measurement {
     ops: u64,
     cost: u64,
     latency_us: u64,
+    /// Cost and latency of the requests that fill the smallest window alone.
+    large: (u64, u64),
 }
 
 #[derive(Clone, Debug)]
@@ -119,6 +121,9 @@ impl Window {
         measured.ops += 1;
         measured.cost += u64::from(ticket.cost);
         measured.latency_us += took_us;
+        if u64::from(ticket.cost) >= SIZE_MIN {
+            measured.large = (measured.large.0 + u64::from(ticket.cost), measured.large.1 + took_us);
+        }
         if now_us >= measured.from_us + MEASURE_US && measured.ops >= MEASURE_OPS {
             self.resize(now_us);
         }
@@ -137,14 +142,17 @@ impl Window {
     #[cold]
     fn resize(&mut self, now_us: u64) {
         let next = Measurement { from_us: now_us, ..Measurement::default() };
-        let Measurement { from_us, ops, cost, latency_us } = std::mem::replace(&mut self.measured, next);
+        let Measurement { from_us, ops, cost, latency_us, large } =
+            std::mem::replace(&mut self.measured, next);
         if now_us >= self.fastest_until_us {
             (self.fastest_us, self.fastest_until_us) =
                 ([u64::MAX, self.fastest_us[0]], now_us + FASTEST_KEPT_US);
             self.fastest_per_mib_us = [u64::MAX, self.fastest_per_mib_us[0]];
         }
-        self.overlaps =
-            (latency_us << 20) / cost / 2 < self.fastest_per_mib_us[0].min(self.fastest_per_mib_us[1]);
+        // The second request itself doubles the latency.
+        let queued_max = if self.overlaps { 3 } else { 2 };
+        let alone_us = self.fastest_per_mib_us[0].min(self.fastest_per_mib_us[1]);
+        self.overlaps = (large.1 << 20).checked_div(large.0).is_some_and(|us| us / queued_max < alone_us);
         let fastest_us = self.fastest_us.into_iter().filter(|us| *us < u64::MAX).min().unwrap_or(0);
         let (wanted_us, mean_us) = (2 * fastest_us + SLACK_US, latency_us / ops);
         let fitting = cost.saturating_mul(wanted_us) / (now_us - from_us);
