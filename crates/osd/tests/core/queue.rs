@@ -65,6 +65,7 @@ fn run(world: &mut World, floods: &mut [Flood], us: u64) {
 fn started() -> World {
     let mut world = World::new(96, 3);
     (world.disk_bytes_per_ms, world.is_recorded, world.resends) = (Some(200_000), false, false);
+    world.links_stall = false;
     world.start_all();
     (0..16).for_each(|n| drop(world.write(GUEST, &format!("g{n}"), 0, &[1; SMALL_LEN])));
     world

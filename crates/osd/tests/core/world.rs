@@ -144,6 +144,8 @@ pub struct World {
     pub keys: BTreeMap<u64, KeyHash>,
     /// Whether clients resend what is not answered for a while.
     pub resends: bool,
+    /// Whether one message in 30 between OSDs takes up to 20 ms.
+    pub links_stall: bool,
     pub heard: Vec<(u64, ConnId, WatchEvent)>,
     pub backoffs: Vec<Backoff>,
     /// Effects for Ceph clients, each with the epoch of its OSD.
@@ -278,6 +280,7 @@ impl World {
             flags: BTreeMap::new(),
             keys: BTreeMap::new(),
             resends: true,
+            links_stall: true,
             heard: Vec::new(),
             backoffs: Vec::new(),
             to_ceph: BTreeMap::new(),
@@ -685,7 +688,11 @@ impl World {
         let frame = to_frame(message.clone()).expect("it fits into a message");
         from_frame(lane, frame).expect("whoever gets it takes it");
         let to = if ends[0].0 == from { ends[1].0 } else { ends[0].0 };
-        let delay = if self.rng.one_in(30) { self.rng.between(1, 20) * MS } else { self.rng.between(50, MS) };
+        let delay = if self.links_stall && self.rng.one_in(30) {
+            self.rng.between(1, 20) * MS
+        } else {
+            self.rng.between(50, MS)
+        };
         let delay = if self.slow_lane == Some(lane) { delay + self.lane_delay } else { delay };
         let last = self.last_delivery.entry((conn, to, lane.number())).or_default();
         let at = (self.now + delay).max(*last + 1);
