@@ -216,7 +216,14 @@ impl Interfaces {
             self.files.iter().flat_map(|(path, blocks)| blocks.iter().map(move |block| (path, block)))
         {
             match words(&block.head)[..] {
-                ["iface", own, family, method] if own == name => {
+                // ifupdown ignores further words, such as a comment.
+                ["iface", own, family, method, ref rest @ ..]
+                    if own == name && rest.first() != Some(&"inherits") && method != "inherits" =>
+                {
+                    iface.link.extend(
+                        (!rest.is_empty())
+                            .then(|| option(format!("# {}", rest.join(" ").trim_start_matches(['#', ' '])))),
+                    );
                     let mut lines = block.options.clone();
                     lines.iter_mut().for_each(end_line);
                     let (link, options): (Vec<_>, Vec<_>) =

@@ -113,7 +113,7 @@ async fn delete(device: Option<&String>) {
 }
 
 fn present(file: &FileChange) -> Option<String> {
-    fs::read_to_string(&file.path).ok()
+    super::bytes::read(&file.path).ok()
 }
 
 impl Journal {
@@ -257,7 +257,7 @@ fn stage(path: &Path, text: Option<&str>) -> io::Result<Staged> {
     let Some(text) = text else { return Ok(Staged(path.to_owned(), None)) };
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let next = path.with_file_name(format!(".{}.cairn", path.file_name().unwrap_or_default().display()));
-    cairn_conf::replace_file(&next, text.as_bytes(), 0o600)?;
+    cairn_conf::replace_file(&next, &super::bytes::encode(text), 0o600)?;
     let old = fs::metadata(&path).ok();
     chown(&next, old.as_ref().map(MetadataExt::uid), old.as_ref().map(MetadataExt::gid))?;
     fs::set_permissions(&next, old.map_or(Permissions::from_mode(0o644), |old| old.permissions()))?;

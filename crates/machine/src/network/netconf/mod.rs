@@ -9,6 +9,7 @@
 //! | applies a change, and rolls it back | `journal` |
 
 mod advice;
+mod bytes;
 mod ifupdown;
 mod journal;
 mod networkd;

@@ -36,7 +36,7 @@ fn matching(pattern: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 fn read(path: &Path) -> Result<String, BridgeError> {
-    fs::read_to_string(path).map_err(|error| BridgeError::File(path.to_owned(), error))
+    super::bytes::read(path).map_err(|error| BridgeError::File(path.to_owned(), error))
 }
 
 fn ifupdown_files() -> Result<Files, BridgeError> {

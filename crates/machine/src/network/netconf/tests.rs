@@ -183,3 +183,15 @@ fn other_owners_get_lines() {
         assert!(said.contains("nothing was changed") && said.contains(says), "{said}");
     }
 }
+
+#[test]
+fn a_comment_behind_a_stanza_stays() {
+    let text = "auto e0\niface e0 inet static # uplink\n\taddress 10.1.0.2/24\n";
+    let mut interfaces = ifupdown::Interfaces::new(&[(ifupdown::MAIN.into(), text.to_owned())].into());
+    interfaces.move_ip("e0", "br0").unwrap();
+    let after = interfaces.files().into_values().collect::<String>();
+    assert!(
+        after.contains("iface e0 inet manual\n\t# uplink\n") && after.contains("iface br0 inet static\n"),
+        "{after}"
+    );
+}
