@@ -51,6 +51,14 @@ fn only_actions_on_the_callers_files_lack_a_route() {
         ALL.iter().filter(|action| action.no_route.is_some()).map(|action| action.command).collect();
     assert_eq!(
         local,
-        ["auth rotate", "mon add", "peer invite", "image import", "image import-diff", "vm import"]
+        [
+            "auth rotate",
+            "mon add",
+            "peer invite",
+            "image pull",
+            "image import",
+            "image import-diff",
+            "vm import"
+        ]
     );
 }

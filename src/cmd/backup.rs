@@ -9,8 +9,8 @@ use cairn_admin::Call;
 use cairn_admin::actions::{backup, backup_job, backup_restore, backup_target};
 use cairn_admin::document::backups::{Backup, Backups};
 use cairn_admin::queries::vms::ListBackupJobs;
+use cairn_admin::vm::disks::Name;
 use cairn_admin::vm::targets::{self, Place, Selection, named};
-use cairn_ha::VmName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Subcommands of `cairn backup`.
@@ -53,8 +53,8 @@ pub enum TargetCommand {
 /// Which backups are listed.
 #[derive(clap::Args)]
 pub struct Ls {
-    /// Name of the VM [default: all]
-    name: Option<VmName>,
+    /// Name of the VM, image or group [default: all]
+    name: Option<Name>,
     #[command(flatten)]
     place: Place,
 }
@@ -92,7 +92,8 @@ async fn read(context: &Context, Ls { name, place }: &Ls) -> anyhow::Result<Back
                 None => targets::all(&mon).await?,
             };
             let vms = mon.vm_outlines().await?;
-            selection.uuid = vms.iter().find(|vm| Some(&vm.name) == name.as_ref()).map(|vm| vm.uuid);
+            selection.uuid =
+                vms.iter().find(|vm| Some(&vm.name) == name.as_ref().and_then(Name::vm)).map(|vm| vm.uuid);
             let all = targets.iter().map(|(name, target)| Backups::of(name, target, Some(&selection)));
             Backups::from_iter(all).with_names(&vms)
         }
@@ -111,9 +112,9 @@ fn labels(backups: &[Backup], has_cluster: bool) -> Vec<String> {
     }
     let label = |Backup { vm, vm_now, uuid, .. }: &Backup| match (vm_now, uuids[vm.as_str()].len() > 1) {
         (Some(now), _) if now != vm => format!("{vm} (now {now})"),
-        (None, true) if has_cluster => format!("{vm} ({uuid:.8}, gone)"),
+        (None, true) if has_cluster && !vm.contains('/') => format!("{vm} ({uuid:.8}, gone)"),
         (None, true) => format!("{vm} ({uuid:.8})"),
-        (None, false) if has_cluster => format!("{vm} (gone)"),
+        (None, false) if has_cluster && !vm.contains('/') => format!("{vm} (gone)"),
         _ => vm.clone(),
     };
     backups.iter().map(label).collect()
@@ -173,13 +174,14 @@ fn jobs(context: &Context) -> anyhow::Result<()> {
             ["JOB", "VMS", "TARGET", "EVERY", "AT", "KEEP", "FULL", "VERIFY", ">LAST RUN", "PROBLEM"],
             jobs.into_iter().map(|it| {
                 let vms = it.tag.map_or("all".to_owned(), |tag| format!("tag {tag}"));
-                let problem = it.failures.first_key_value().map(|(vm, why)| {
-                    format!("fails for {} of {} VMs, first {vm}: {why}", it.failures.len(), it.vms)
+                let problem = it.failures.first_key_value().map(|(vm, why)| match it.images {
+                    Some(_) => why.clone(),
+                    None => format!("fails for {} of {} VMs, first {vm}: {why}", it.failures.len(), it.vms),
                 });
                 let ago = |at| format!("{} ago", text::age(now_ms().saturating_sub(at)));
                 [
                     it.id.map_or("-".to_owned(), |id| id.to_string()),
-                    vms,
+                    it.images.map_or(vms, |images| format!("images {images}")),
                     it.target,
                     every(Some(it.every_ms)),
                     it.at,

@@ -3,11 +3,11 @@
 use super::{Context, print_line};
 use anyhow::Context as _;
 use cairn_admin::stopping::asked_to;
+use cairn_admin::vm::disks::Name;
 use cairn_admin::vm::targets::{Place, Selection};
 use cairn_backup::BackupId;
 use cairn_gateway::FileDevice;
 use cairn_gateway::nbd::{Export, Listener, Server};
-use cairn_ha::VmName;
 use cairn_mon_api::hardware::DiskKind;
 use cairn_types::ShellWord;
 use std::path::PathBuf;
@@ -19,15 +19,15 @@ use std::sync::Arc;
 /// no cluster. Ctrl-C ends the export.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Name of the VM, as `cairn backup ls` shows it
-    name: VmName,
+    /// Name of the VM, image or group, as `cairn backup ls` shows it
+    name: Name,
     /// The Unix socket to listen at
     #[arg(long, value_name = "PATH")]
     socket: PathBuf,
     /// The backup [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<BackupId>,
-    /// The disk, such as disk1 [default: the first]
+    /// The disk, such as disk1, or an image of the group [default: the first]
     #[arg(long)]
     disk: Option<String>,
     /// Directory for the temporary file
@@ -50,9 +50,13 @@ pub async fn run(
     };
     let (folder, backup) = selection.newest(&target, name)?;
     let (manifest, id) = (backup.described()?, backup.id);
-    let disks = manifest.vm.hardware.disk_slots().filter(|(_, it)| it.kind == DiskKind::Disk);
-    let (names, images): (Vec<_>, Vec<_>) =
-        disks.map(|(slot, it)| (format!("disk{slot}"), &it.image)).unzip();
+    let (names, images): (Vec<_>, Vec<_>) = match &manifest.vm {
+        Some(vm) => {
+            let disks = vm.hardware.disk_slots().filter(|(_, it)| it.kind == DiskKind::Disk);
+            disks.map(|(slot, it)| (format!("disk{slot}"), &it.image)).unzip()
+        }
+        None => manifest.images.iter().map(|it| (it.image.name.clone(), &it.image)).unzip(),
+    };
     let at = names.iter().position(|it| disk.as_ref().is_none_or(|wanted| wanted == it));
     let found =
         at.and_then(|at| Some((&names[at], manifest.images.iter().find(|it| it.image == *images[at])?)));
@@ -67,7 +71,7 @@ pub async fn run(
     folder.reader()?.unpack(saved, &file).await.with_context(failed)?;
     progress.finish_and_clear();
 
-    let (description, stop) = (format!("{disk} of backup {id} of VM {name}"), asked_to()?);
+    let (description, stop) = (format!("{disk} of backup {id} of {}", name.in_words()), asked_to()?);
     let text = format!(
         "Serving {description} until Ctrl-C. `nbd-client -readonly -unix {} /dev/nbd0` attaches it.",
         ShellWord(&socket.to_string_lossy())

@@ -75,8 +75,8 @@ fn a_report_measures_in_its_own_pools_and_spares_the_data_of_others() {
     let cluster = Cluster::up("2GiB");
     cluster.ok(&["osd", "create", "--size", "1GiB", "--class", "archive"]);
     cluster.ok(&["pool", "rm", "vms", "--confirm", "vms"]);
-    let class = cluster.json(&["osd", "ls"])["osds"][0]["class"].as_str().unwrap().to_owned();
-    cluster.ok(&["pool", "create", "vms", "--class", &class]);
+    cluster.ok(&["osd", "crush", "class", "fast", "0", "1", "2"]);
+    cluster.ok(&["pool", "create", "vms", "--class", "fast"]);
     cluster.ok(&["image", "create", "vms/disk", "--size", "256MiB"]);
     cluster.ok(&["bench", "image", "vms/disk", "--workload", "randwrite", "--ops", "256"]);
     cluster.ok(&["config", "set", "recovery_priority", "clients"]);

@@ -81,6 +81,38 @@ fn a_container_of_proxmox_keeps_its_identity() {
 }
 
 #[test]
+fn an_unprivileged_container_owns_its_files() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    import_kernel(host);
+    // A capability of version 3, for the namespace whose root is 100000.
+    let capability = r"\1\0\0\3\0\40\0\0\0\0\0\0\0\0\0\0\0\0\0\0\240\206\1\0";
+    sh(
+        host,
+        &format!(
+            "{TEMPLATE} && printf 'root:x:0:0::/:/bin/sh\\ndb:x:70:71::/:/bin/sh\\n' >root/etc/passwd &&
+            mkdir -m 700 root/db && echo rows >'root/db/a b' && touch 'root/db/new\nline' && cp root/bin/busybox root/bin/ping &&
+            chown -hR 100000:100000 root && chown -R 100070:100071 root/db && chmod 4755 root/bin/ping &&
+            mkfs.ext4 -q -O mmp -E root_owner=100000:100000 -d root volume 32M && printf '{capability}' >capability &&
+            debugfs -w -R 'ea_set -f capability /bin/ping security.capability' volume &&
+            cairn image import volume vms/vm-101-disk-0 --raw &&
+            printf 'hostname: web\\nmemory: 256\\nunprivileged: 1\\nrootfs: cairn-vms:vm-101-disk-0,size=32M\\n' >101.conf"
+        ),
+    );
+    sh(
+        host,
+        "cairn vm import 101.conf --dry-run && cairn vm import 101.conf && cairn image export vms/web mapped",
+    );
+    assert!(
+        sh(host, "e2fsck -fn mapped >&2 && debugfs -R 'ea_list /bin/ping' mapped")
+            .contains("(20) = 01 00 00 02 00 20")
+    );
+    sh(host, "cairn image export vms/vm-101-disk-0 - | cmp - volume && cairn vm start web");
+    let read = "PATH=/run/cairn/bin; stat -c %u:%g:%a / /bin/ping /db/new*; su db -c 'read -r it </db/a\\ b; echo $it'";
+    assert_eq!(typed(host, read, ":"), "0:0:755 0:0:4755 70:71:644 rows");
+}
+
+#[test]
 fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
     let hosts = one_machine();
     let (host, neighbour) = (&hosts.all()[0], hosts.connect_guests());

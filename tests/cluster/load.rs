@@ -95,7 +95,7 @@ fn limits_hold_whoever_has_set_them() {
     client.ok("rbd config pool set vms rbd_qos_write_iops_limit 20");
     assert!(takes_seconds("4KiB", "80") > 2.9);
     let shown = cluster.ok(&["image", "limit", "vms/a", "--bps", "1MiB"]);
-    assert!(shown.contains("bps 1MiB/s") && shown.contains("write-iops 20 (from its pool)"), "{shown}");
+    assert!(shown.contains("bps 1 MiB/s") && shown.contains("write-iops 20 (from its pool)"), "{shown}");
     assert_eq!(client.ok("rbd config image get vms/a rbd_qos_bps_limit").trim(), "1048576");
     assert!(takes_seconds("1MiB", "5") > 2.9);
     cluster.ok(&["image", "limit", "vms/a", "--clear"]);

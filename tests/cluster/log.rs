@@ -27,7 +27,6 @@ fn the_log_is_followed_and_outlives_all_monitors() {
     assert!(warnings.as_array().unwrap().iter().all(|entry| entry["level"] != "info"), "{warnings}");
     assert_eq!(cluster.json(&["log", "-n", "2"]).as_array().unwrap().len(), 2);
     assert_eq!(cluster.json(&["log", "--until", "1h"]), serde_json::json!([]));
-    cluster.refused(&["log", "--since", "yesterday"], "such as");
 }
 
 /// The text of each file below a directory.

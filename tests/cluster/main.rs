@@ -57,6 +57,7 @@ mod partial_faults;
 mod placement;
 mod pools;
 mod power;
+mod pulling;
 mod real_guests;
 mod recovery;
 mod reference;

@@ -163,6 +163,45 @@ fn debian_as_a_vm() {
     site.has_a_clone_with_its_own_identity(host);
 }
 
+/// Makes `disk.raw` as Debian installs itself, with a loader only in `\EFI\debian`. The hook stands for resolvconf.
+const UEFI_DISK: &str = r#"set -e; mkfs.ext4 -q -d root/ system 1G
+    printf '#!/bin/sh\nfor ip in $IF_DNS_NAMESERVERS; do echo nameserver $ip >>/etc/resolv.conf; done\n' >hook
+    printf '[ -z "$IF_DNS_SEARCH" ] || echo search $IF_DNS_SEARCH >>/etc/resolv.conf\n' >>hook; chmod +x hook
+    debugfs -w -R 'write hook /etc/network/if-up.d/dns' system
+    printf 'search -s -f /linux\nlinux /linux root=/dev/vda2 rw console=ttyS0 quiet no_timer_check norandmaps mitigations=off\n' >cfg
+    printf 'initrd /initrd\nboot\n' >>cfg
+    grub-mkstandalone -O x86_64-efi --modules='part_gpt fat' --locales= --fonts= --themes= -o grubx64.efi boot/grub/grub.cfg=cfg
+    truncate -s 1100M disk.raw; printf ',64M,U\n,,L\n' | sfdisk -q --label gpt disk.raw
+    mformat -i disk.raw@@1M -T 131072; mmd -i disk.raw@@1M EFI EFI/debian; mcopy -i disk.raw@@1M grubx64.efi ::EFI/debian
+    mcopy -i disk.raw@@1M root/boot/vmlinuz-* ::linux; mcopy -i disk.raw@@1M root/boot/initrd.img-* ::initrd
+    dd if=system of=disk.raw bs=1M seek=65 conv=notrunc,sparse status=none; rm system"#;
+
+// Needs: uefi-disks
+#[test]
+#[ignore = "takes five minutes"]
+fn an_imported_debian_boots_by_uefi_and_resolves_a_name() {
+    let site = Site::new("debian", UEFI_DISK);
+    let host = &site.hosts.all()[0];
+    let key = sh(host, "cut -d' ' -f1,2 ../key.pub | sed 's/ /%20/'");
+    let config = format!(
+        "name: web\nbios: ovmf\nmachine: q35\nmemory: 512\nostype: l26\nvirtio0: local:disk\nide2: local:vm-100-cloudinit\n\
+        net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\nipconfig0: ip={ADDRESS}/24,gw=10.99.0.1\nsshkeys: {key}\n"
+    );
+    std::fs::write(host.path("100.conf"), config).unwrap();
+    sh(
+        host,
+        "dnsmasq -C /dev/null -R -h -x dns.pid --bind-interfaces -a 10.99.0.2 --address=/db.example.org/192.0.2.7 &&
+        printf 'search example.org\\nnameserver 10.99.0.2\\n' >resolv.conf && mount --bind resolv.conf /etc/resolv.conf &&
+        cairn vm import 100.conf --bridge br0 --start",
+    );
+    site.prints(
+        host,
+        "it resolves a name",
+        "ls -d /sys/firmware/efi; getent hosts db | cut -c-9",
+        "/sys/firmware/efi\n192.0.2.7",
+    );
+}
+
 #[test]
 #[ignore = "takes ten minutes"]
 fn copies_of_a_guest_with_networkd_get_their_own_leases() {

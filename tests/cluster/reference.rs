@@ -227,6 +227,7 @@ const NEED_MORE: &[&str] = &[
     "peer add",
     "peer ls",
     "peer rm",
+    "image pull",
     "notify add mail",
     "notify add webhook",
     "notify ls",

@@ -33,6 +33,7 @@ programs_of() {
     ceph-clients | openstack) echo mmdebstrap:mmdebstrap ;;
     ceph-tests) echo xz:xz-utils ;;
     browser) echo chromium:chromium ;;
+    uefi-disks) echo mformat:mtools grub-mkstandalone:grub-common ;;
     installer) echo xorriso:xorriso ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     ansible) echo ansible-playbook:ansible-core openssl:openssl ;;
@@ -53,6 +54,7 @@ missing_packages() {
     type -P "${pair%%:*}" >/dev/null || echo "${pair##*:}"
   done | sort -u
   [ "$1" != guests ] || [ -e /usr/share/OVMF/OVMF_CODE_4M.fd ] || echo ovmf
+  [ "$1" != uefi-disks ] || [ -e /usr/lib/grub/x86_64-efi ] || echo grub-efi-amd64-bin
   [ "$1" != installer ] || [ -e /usr/lib/ISOLINUX/isolinux.bin ] || echo isolinux
   [ "$1" != installer ] || [ -e /usr/lib/syslinux/modules/bios/ldlinux.c32 ] || echo syslinux-common
   [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || [ -e "$own_qemu" ] || echo qemu-block-extra

@@ -3,7 +3,8 @@
 use crate::actions::{
     auth, backup, backup_job, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config,
     crash, crush, encryption, firewall, image, limits, loss, mirror, mon, network, node, node_check, notify,
-    osd, osd_disk, peer, pg, pool, power, rule, schedule, snap, transfer, trash, unfound, upgrade, user,
+    osd, osd_disk, peer, pg, pool, power, pull, rule, schedule, snap, transfer, trash, unfound, upgrade,
+    user,
 };
 use crate::call::{parser, schema};
 use crate::vm::actions as vm;
@@ -112,6 +113,7 @@ pub static ALL: &[Entry] = entries! {
     rule: Nodes, Together, Apart, Remove, Lease;
     schedule: Add, Set, Run, Remove;
     snap: Create, Remove, Rollback, Protect, Unprotect, Rename;
+    pull: Pull;
     transfer: Import, Download, ImportDiff;
     trash: Move, Restore, Remove, Purge;
     upgrade: Finish, RequireClients;

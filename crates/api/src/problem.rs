@@ -104,6 +104,9 @@ impl From<Refused> for Problem {
             Refused::Exists(why) => {
                 return Problem::new(StatusCode::CONFLICT, why).with_cause(ErrorCode::EXIST);
             }
+            Refused::InUse(why) => {
+                return Problem::new(StatusCode::CONFLICT, why).with_cause(ErrorCode::BUSY);
+            }
             Refused::Forbidden(_) => StatusCode::FORBIDDEN,
             Refused::Later(_) => StatusCode::SERVICE_UNAVAILABLE,
         };

@@ -35,8 +35,8 @@ pub struct Folder {
 pub struct Backup {
     /// Its time.
     pub id: BackupId,
-    /// The name that the VM had.
-    pub vm: VmName,
+    /// The name that the VM, the image or the group had.
+    pub name: String,
     /// Its description, or why that cannot be read.
     pub manifest: Result<Manifest, String>,
     /// Its manifest may be intact, and need another key, other permissions or a newer release.
@@ -107,7 +107,7 @@ impl Folder {
         ensure!(!is_locked, "{} is encrypted: give its key with --key-file", path.display());
         let bytes = cipher::decrypt(&bytes, self.key.as_ref()).with_context(|| file::cannot_read(&path))?;
         let manifest = Manifest::decode(&bytes).with_context(|| file::cannot_read(&path))?;
-        ensure!(manifest.vm.hardware.uuid == self.uuid, "{} belongs to another VM's folder", path.display());
+        ensure!(manifest.subject()?.1 == self.uuid, "{} belongs to another VM's folder", path.display());
         Ok(Some(manifest))
     }
 
@@ -121,7 +121,11 @@ impl Folder {
         let verified = file::read(&self.path.join(verified_name(id)), 64).ok();
         Some(Backup {
             id,
-            vm: manifest.as_ref().map_or(&self.first_name, |manifest| &manifest.vm.name).clone(),
+            name: manifest
+                .iter()
+                .flat_map(Manifest::subject)
+                .next()
+                .map_or_else(|| self.first_name.to_string(), |(name, _)| name),
             manifest,
             is_unreadable,
             verified: verified.and_then(|time| String::from_utf8_lossy(&time).trim().parse().ok()),
@@ -137,7 +141,7 @@ impl Folder {
         // A removal deletes this file first, and may have overlapped the listing.
         (is_gone && self.path.join(name).exists()).then(|| Backup {
             id,
-            vm: self.first_name.clone(),
+            name: self.first_name.to_string(),
             manifest: Err(format!("its manifest is missing in {}", self.path.display())),
             is_unreadable: false,
             verified: None,

@@ -9,8 +9,19 @@ use cairn_mon_api::vm_schedules::{Plan, Series};
 use cairn_types::{Level, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The newest version of the format that this program reads, and the one that it writes.
+/// The version of the format for the backup of a VM.
 pub const FORMAT: u32 = 1;
+/// That for [`Disks`], and the newest that this program reads.
+pub const FORMAT_OF_DISKS: u32 = 2;
+
+/// An image or an RBD group that is backed up without a VM.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Disks {
+    /// Such as `vms/disk` or `group:vms/db`.
+    pub name: String,
+    /// Follows from its cluster, pool and id.
+    pub uuid: u128,
+}
 
 /// A VM without the content of its images.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -70,8 +81,12 @@ pub struct Manifest {
     pub note: String,
     /// Bytes of the layers that it has added.
     pub stored: u64,
-    pub vm: Definition,
-    /// Each image of its hardware.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<Definition>,
+    /// What it has instead of a VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disks: Option<Disks>,
+    /// Each image of the VM's hardware, or of the disks.
     pub images: Vec<SavedImage>,
     /// Time of the last full backup, up to and including this one.
     #[serde(default)]
@@ -96,16 +111,33 @@ pub struct Surroundings {
 impl Manifest {
     pub(crate) const LEN_MAX: u64 = 1 << 20;
 
+    /// The name and the UUID of what it has.
+    pub(crate) fn subject(&self) -> anyhow::Result<(String, u128)> {
+        match (&self.vm, &self.disks) {
+            (Some(vm), None) => Ok((vm.name.to_string(), vm.hardware.uuid)),
+            (None, Some(Disks { name, uuid })) if name.contains('/') && !name.contains(char::is_control) => {
+                Ok((name.clone(), *uuid))
+            }
+            _ => anyhow::bail!("it has neither a VM nor disks"),
+        }
+    }
+
+    /// Its VM.
+    pub fn vm(&self) -> anyhow::Result<&Definition> {
+        self.vm.as_ref().ok_or_else(|| anyhow::anyhow!("it has images, but no VM"))
+    }
+
     pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Manifest> {
         #[derive(Deserialize)]
         struct Version {
             format: u32,
         }
         let Version { format } = serde_json::from_slice(bytes)?;
-        ensure!(format <= FORMAT, "it has format {format}, and needs a newer release");
+        ensure!(format <= FORMAT_OF_DISKS, "it has format {format}, and needs a newer release");
         let manifest: Manifest = serde_json::from_slice(bytes)?;
+        manifest.subject()?;
         // A reference that a restore does not replace would lead to somebody else's image.
-        for image in manifest.vm.hardware.images() {
+        for image in manifest.vm.iter().flat_map(|vm| vm.hardware.images()) {
             ensure!(
                 manifest.images.iter().any(|saved| saved.image == *image),
                 "it lacks one of the VM's images"

@@ -84,6 +84,15 @@ impl TryFrom<String> for State {
     }
 }
 
+/// What a backup with this name is of, such as `VM web` or `image vms/disk`.
+pub fn in_words(name: &str) -> String {
+    match name.strip_prefix("group:") {
+        Some(group) => format!("group {group}"),
+        None if name.contains('/') => format!("image {name}"),
+        None => format!("VM {name}"),
+    }
+}
+
 /// Returns a text if it has exactly this many hexadecimal digits, in lower case.
 pub fn hex(text: &str, len: usize) -> Option<&str> {
     (text.len() == len && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))).then_some(text)

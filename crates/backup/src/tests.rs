@@ -83,7 +83,8 @@ impl Model {
             frozen: false,
             note: String::new(),
             stored: layer.len,
-            vm: Definition { name, level: Level::FIRST, hardware, spec: Default::default() },
+            vm: Some(Definition { name, level: Level::FIRST, hardware, spec: Default::default() }),
+            disks: None,
             images: vec![SavedImage {
                 image,
                 pool: "vms".into(),
@@ -318,7 +319,7 @@ async fn links_do_not_lead_out_of_a_target() {
 
 #[test]
 fn a_newer_format_is_refused_by_name() {
-    assert!(Manifest::decode(br#"{"format":2,"vm":3}"#).unwrap_err().to_string().contains("newer release"));
+    assert!(Manifest::decode(br#"{"format":3,"vm":3}"#).unwrap_err().to_string().contains("newer release"));
 }
 
 /// Whether all that was recorded is still there. A field that was renamed would silently get its default.
@@ -345,7 +346,7 @@ async fn the_recorded_backups_of_format_1_are_read() {
     for backup in &reader.contents.backups {
         let (manifest, recorded) =
             (backup.described().unwrap(), std::fs::read(folder.path.join(&backup.file)).unwrap());
-        manifest.vm.check(Level::NEWEST).unwrap();
+        manifest.vm().unwrap().check(Level::NEWEST).unwrap();
         let now = serde_json::to_vec(manifest).unwrap();
         assert!(is_kept(&serde_json::from_slice(&recorded).unwrap(), &serde_json::from_slice(&now).unwrap()));
         disks.push(content(&reader, &manifest.images[0]).await);

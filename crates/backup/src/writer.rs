@@ -51,8 +51,10 @@ impl Folder {
 /// The states that backups have. Fails if it is not certain which layers these need.
 fn kept(contents: &Contents) -> anyhow::Result<BTreeSet<State>> {
     let mut states = BTreeSet::new();
-    for backup @ Backup { id, vm, .. } in &contents.backups {
-        let blocked = || format!("no space is freed until backup {id} of VM {vm} is repaired or removed");
+    for backup @ Backup { id, name, .. } in &contents.backups {
+        let blocked = || {
+            format!("no space is freed until backup {id} of {} is repaired or removed", crate::in_words(name))
+        };
         contents.layers_of(backup).with_context(blocked)?;
         states.extend(backup.described()?.images.iter().map(|saved| saved.state));
     }

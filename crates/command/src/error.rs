@@ -12,6 +12,9 @@ pub enum Refused {
     /// It would create something that exists.
     #[error("{0}")]
     Exists(String),
+    /// Somebody else uses what it would change.
+    #[error("{0}")]
+    InUse(String),
     /// The caller lacks a right.
     #[error("{0}")]
     Forbidden(String),
@@ -39,6 +42,10 @@ pub fn invalid(why: impl ToString) -> anyhow::Error {
 
 pub fn missing(why: String) -> anyhow::Error {
     Refused::Missing(why).into()
+}
+
+pub fn in_use(why: String) -> anyhow::Error {
+    Refused::InUse(why).into()
 }
 
 pub fn exists(why: String) -> anyhow::Error {

@@ -9,6 +9,7 @@ mod container;
 pub mod cpio;
 mod data;
 mod decompress;
+pub mod efi;
 mod file;
 mod foreign;
 mod format;

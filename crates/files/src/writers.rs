@@ -13,8 +13,24 @@ const QEMU_WRITES: i64 = 101;
 /// QEMU does not open a file for writing while another program has a lock on this byte.
 const QEMU_FORBIDS_WRITES: i64 = 201;
 
+/// Says who writes a file.
+#[derive(Debug)]
+pub struct Written(String);
+
+impl std::fmt::Display for Written {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for Written {}
+
 /// Fails if another program writes a file or a block device. Until `file` is closed, no QEMU begins to.
 pub fn exclude(file: &File) -> anyhow::Result<()> {
+    lock_out(file).map_err(|why| Written(why.to_string()).into())
+}
+
+fn lock_out(file: &File) -> anyhow::Result<()> {
     // Before the test, so that a QEMU that starts now sees this lock, or is seen. Some file systems have no locks.
     lock_call(file, libc::F_OFD_SETLK, libc::F_RDLCK, QEMU_FORBIDS_WRITES, 1);
     let path = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default();

@@ -25,6 +25,18 @@ impl VmName {
 )]
 pub struct ParseVmNameError;
 
+impl VmName {
+    /// The valid name that is nearest to a text, such as `Windows-10-x64`. `None` if it has no ASCII letter or digit.
+    pub fn like(text: &str) -> Option<VmName> {
+        let words = text
+            .split(|c: char| !c.is_ascii_alphanumeric() && !"_.".contains(c))
+            .filter(|word| !word.is_empty());
+        let name = words.collect::<Vec<_>>().join("-");
+        let name = name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric());
+        text.parse().or_else(|_| name[..name.len().min(VmName::LEN_MAX)].parse()).ok()
+    }
+}
+
 impl FromStr for VmName {
     type Err = ParseVmNameError;
 

@@ -2,6 +2,7 @@
 
 use crate::hardware::{HardwareError, ImageId, Mac, NETS_MAX};
 use crate::notices::Secret;
+use cairn_types::Since;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -13,6 +14,8 @@ pub const SSH_KEYS_LEN_MAX: usize = 8 << 10;
 pub const ADDRESSES_MAX: usize = 2 * NETS_MAX;
 /// Name servers of a VM: the C library reads no more.
 pub const DNS_MAX: usize = 3;
+/// Search domains of a VM: older C libraries read no more.
+pub const SEARCH_MAX: usize = 6;
 
 /// The settings of a VM that concern its operating system.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -83,6 +86,36 @@ pub struct Init {
     pub dns: Vec<IpAddr>,
     /// A disk for cloud-init whose user data are passed on.
     pub user_data: Option<ImageId>,
+    /// The addresses that cards get from their network. A card with neither these nor static ones uses DHCP for IPv4.
+    #[serde(default, with = "Since::<4>")]
+    pub dynamic: Vec<(Mac, Dynamic)>,
+    /// Domains in which short names are looked up.
+    #[serde(default, with = "Since::<4>")]
+    pub search: Vec<String>,
+}
+
+/// A way in which a card gets an address from its network.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Dynamic {
+    Dhcp4,
+    Dhcp6,
+    Slaac,
+}
+
+impl Dynamic {
+    /// All of them.
+    pub const ALL: [Dynamic; 3] = [Dynamic::Dhcp4, Dynamic::Dhcp6, Dynamic::Slaac];
+
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        ["dhcp", "dhcp6", "slaac"][self as usize]
+    }
+}
+
+/// Whether a text can be a search domain.
+pub fn is_domain(text: &str) -> bool {
+    (1..=253).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
 impl Init {
@@ -95,7 +128,12 @@ impl Init {
             ("number of static addresses", self.addresses.len(), ADDRESSES_MAX),
             ("number of gateways of one IP version", gateways(true).max(gateways(false)), 1),
             ("number of name servers", self.dns.len(), DNS_MAX),
+            ("number of search domains", self.search.len(), SEARCH_MAX),
+            ("number of dynamic addresses", self.dynamic.len(), Dynamic::ALL.len() * NETS_MAX),
         ];
+        if !self.search.iter().all(|domain| is_domain(domain)) {
+            return Err(HardwareError::Mismatch("a search domain must be a name such as example.org"));
+        }
         let prefixes =
             self.addresses.iter().map(|(_, it)| ("prefix length", it.prefix.into(), it.bits().into()));
         match counts.into_iter().chain(prefixes).find(|(_, found, max)| found > max) {
@@ -109,6 +147,28 @@ impl Init {
     /// The static addresses of a card.
     pub fn addresses_of(&self, card: Mac) -> impl Iterator<Item = Address> {
         self.addresses.iter().filter(move |(mac, _)| *mac == card).map(|(_, address)| *address)
+    }
+
+    /// The ways in which a card gets addresses from its network.
+    pub fn dynamic_of(&self, card: Mac) -> Vec<Dynamic> {
+        let own: Vec<_> = self.dynamic.iter().filter(|(mac, _)| *mac == card).map(|(_, way)| *way).collect();
+        if own.is_empty() && self.addresses_of(card).next().is_none() { vec![Dynamic::Dhcp4] } else { own }
+    }
+
+    /// Sets them, once the card has its static addresses. The default needs no entry, and so no cluster level.
+    pub fn set_dynamic(&mut self, card: Mac, ways: &[Dynamic]) {
+        self.dynamic.retain(|(mac, _)| *mac != card);
+        let ways: Vec<_> = Dynamic::ALL.into_iter().filter(|way| ways.contains(way)).collect();
+        if ways != self.dynamic_of(card) {
+            self.dynamic.extend(ways.into_iter().map(|way| (card, way)));
+        }
+    }
+
+    /// Follows a card to its new MAC address.
+    pub fn move_card(&mut self, old: Mac, new: Mac) {
+        let macs =
+            self.addresses.iter_mut().map(|(mac, _)| mac).chain(self.dynamic.iter_mut().map(|(mac, _)| mac));
+        macs.filter(|mac| **mac == old).for_each(|mac| *mac = new);
     }
 
     /// The first card that reaches a gateway.

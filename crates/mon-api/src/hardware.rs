@@ -718,6 +718,9 @@ pub struct Net {
     /// Behind NAT: the only ports of its machine, and of the cluster's other machines, that the guest reaches.
     #[serde(default, with = "Since::<4>")]
     pub allowed_ports: BTreeSet<AllowedPort>,
+    /// Its cable is pulled.
+    #[serde(default, with = "Since::<4>")]
+    pub is_disconnected: bool,
 }
 
 impl Net {
@@ -731,6 +734,7 @@ impl Net {
             vlan: None,
             mtu: None,
             allowed_ports: BTreeSet::new(),
+            is_disconnected: false,
         }
     }
 
@@ -756,6 +760,7 @@ impl fmt::Display for Net {
         }
         self.vlan.iter().try_for_each(|vlan| write!(f, ",vlan={vlan}"))?;
         self.mtu.iter().try_for_each(|mtu| write!(f, ",mtu={mtu}"))?;
+        f.write_str(if self.is_disconnected { ",link=down" } else { "" })?;
         write!(f, ",model={},mac={}", self.model.name(), self.mac)
     }
 }

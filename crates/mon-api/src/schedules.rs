@@ -181,7 +181,9 @@ pub struct ScheduleMap {
 impl ScheduleMap {
     /// The schedules with the same VM and target: the VM's own first, then those of jobs.
     pub fn siblings(&self, of: &VmJob) -> impl Iterator<Item = (&VmJob, &VmSchedule)> {
-        self.vms.range(of.without_job()..=VmJob { job: Some(u32::MAX), ..of.clone() })
+        let is_of_images = of.images.is_some();
+        let all = self.vms.range(of.without_job()..=VmJob { job: Some(u32::MAX), ..of.clone() });
+        all.filter(move |(key, _)| key.images.is_some() == is_of_images)
     }
 
     pub fn without_results(&self) -> ScheduleMap {

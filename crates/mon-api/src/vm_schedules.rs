@@ -12,6 +12,8 @@ pub const VM_SCHEDULES_MAX: usize = 1 << 11;
 pub const TARGETS_MAX: usize = 16;
 /// Most backup jobs in a cluster.
 pub const JOBS_MAX: usize = 64;
+/// Longest name of the images of a job or a backup, in bytes.
+pub const IMAGES_LEN_MAX: usize = 512;
 /// Most backup jobs for the same VMs in one target. Each gives each of them a schedule.
 pub const SIBLING_JOBS_MAX: usize = 8;
 /// The level from which a VM can have several schedules in one target, each with its own [`Series`].
@@ -76,6 +78,9 @@ pub struct BackupJob {
     /// Its number. The monitors give one to each job that lacks it, from [`SERIES_LEVEL`] on.
     #[serde(default, with = "Since::<4>")]
     pub number: Option<u32>,
+    /// The images that it backs up instead of VMs, as the operator has named them.
+    #[serde(default, with = "Since::<4>")]
+    pub images: Option<String>,
 }
 
 /// Marks the backups of one job, or of one schedule of a VM. No other prunes them, not even a successor.
@@ -118,12 +123,26 @@ pub struct VmJob {
     /// Number of the [`BackupJob`] that it comes from.
     #[serde(default, with = "Since::<4>")]
     pub job: Option<u32>,
+    /// The images of other hypervisors that it is about. `vm` then names no VM.
+    #[serde(default, with = "Since::<4>")]
+    pub images: Option<String>,
 }
 
 impl VmJob {
     /// A VM's own schedule. It also stands for all backups of the VM in the target.
     pub fn own(vm: VmName, backup: Option<String>) -> VmJob {
-        VmJob { vm, backup, job: None }
+        VmJob { vm, backup, job: None, images: None }
+    }
+
+    /// Stands for backups of images. `key` tells those of the same name apart.
+    pub fn of_images(key: u128, images: &str, target: &str) -> VmJob {
+        let vm = format!("{key:x}").parse().expect("32 digits are a name");
+        VmJob { images: Some(images.to_owned()), ..VmJob::own(vm, Some(target.to_owned())) }
+    }
+
+    /// What it is about, in words.
+    pub fn subject(&self) -> String {
+        self.images.clone().unwrap_or_else(|| format!("VM {}", self.vm))
     }
 
     /// The same VM and target, whatever the job.

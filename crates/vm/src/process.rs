@@ -432,8 +432,10 @@ impl Driver {
         let attended = self.qemu.insert(Arc::new(Held::of_child(&child).map_err(sandbox::failed)?)).clone();
         let (run, ports, inputs) = (self.run.clone(), self.ports.clone(), self.inputs.clone());
         let firewall = self.firewall.clone().expect("it is created with the disks");
+        let hardware = self.start.hardware.clone();
         tokio::spawn(async move {
-            let how = attend(child, &attended, &run, &ports, &firewall, &inputs, is_incoming).await;
+            let how =
+                attend(child, &attended, &run, (&ports, &hardware), &firewall, &inputs, is_incoming).await;
             drop(identity);
             let _ = inputs.send(Input::Ended(how));
         });

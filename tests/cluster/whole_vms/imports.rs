@@ -44,6 +44,7 @@ fn an_archive_keeps_its_firmware_and_a_damaged_one_leaves_nothing() {
 
     refused(host, "vm import web.vma", "the archive lacks scsi0");
     refused(host, "vm import cut.vma --skip scsi0", "cut.vma");
+    refused(host, "vm import cut.vma --skip scsi0 --dry-run", "cut.vma");
     assert!(sh(host, "cairn vm import web.vma --skip scsi0 --dry-run").contains("hostpci0"));
     assert_eq!(images(host), [""; 0]);
 
@@ -59,18 +60,25 @@ fn an_archive_keeps_its_firmware_and_a_damaged_one_leaves_nothing() {
     assert_eq!((&shown["current"]["secure_boot"], &shown["start_delay_s"]), (&true.into(), &30.into()));
     refused(host, "vm import web.vma --skip scsi0 --name second", "another VM has its UUID");
     assert_eq!(sh(host, "cairn image export vms/web.tpm - >tpm && head -c 8 tpm"), "cairnTPM");
-    sh(host, "cairn vm net rm web net0 && cairn vm set web --memory 128MiB --cpus 1 && cairn vm start web");
+    sh(
+        host,
+        "cairn vm net rm web net0 && cairn vm net set web net1 --net user && cairn vm set web --memory 128MiB --cpus 1 && cairn vm start web",
+    );
 }
 
 #[test]
 fn a_configuration_adopts_its_disk_unless_that_is_in_use() {
     let hosts = one_machine();
     let host = &hosts.all()[0];
-    std::fs::write(host.path("100.conf"), sample("qemu-server.conf", &["scsi0:", "tpmstate0"])).unwrap();
+    let config = sample("qemu-server.conf", &["scsi0:", "tpmstate0"]).replace("local-lvm:", "cairn-vms:");
+    std::fs::write(host.path("other.conf"), &config).unwrap();
+    std::fs::write(host.path("100.conf"), config.replace("ceph:", "cairn-vms:")).unwrap();
     refused(host, "vm create web --from 100.conf", "cairn vm import");
     refused(host, "vm import 100.conf", "--adopt scsi1=");
     sh(host, "cairn image create vms/vm-100-disk-1 --size 32GiB");
     sh(host, "cairn image import /usr/share/OVMF/OVMF_VARS_4M.ms.fd vms/vm-100-disk-0 --raw --size 4MiB");
+    refused(host, "vm import other.conf --dry-run", "add --storage ceph");
+    sh(host, "cairn vm import other.conf --dry-run --storage ceph");
     let mut served = Served::on(host, "vms/vm-100-disk-1");
     refused(host, "vm import 100.conf", "shut the VM down");
     assert!(served.stop().success());
@@ -117,6 +125,7 @@ fn a_disk_file_that_qemu_writes_is_not_copied() {
     ] {
         refused(host, line, "another program writes to it");
     }
+    assert!(sh(host, "cairn vm import 100.conf --dry-run 2>&1").contains("another program writes to it"));
     assert_eq!(images(host), [""; 0]);
     assert!(qemu.wait().unwrap().success());
     sh(host, "cairn vm import 100.conf && cairn image export vms/web - | cmp - vm-100-disk-0.raw");
@@ -133,6 +142,85 @@ fn a_vm_from_the_disk_of_an_appliance_is_told_what_it_lacks() {
     for (name, is_told) in [("app", true), ("disk", false)] {
         let said = sh(host, &format!("cairn vm create {name} --from {name} --no-start 2>&1"));
         assert_eq!(said.contains("`cairn vm import` also takes its firmware"), is_told, "{said}");
+    }
+}
+
+#[test]
+fn the_plan_and_the_import_agree() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    sh(
+        host,
+        "truncate -s 1152K disk && qemu-img convert -O qcow2 disk web.qcow2 && cp disk vm-100-disk-1.raw &&
+        qemu-img convert -O vmdk -o subformat=monolithicFlat disk web.vmdk && cp web.vmdk web_1.vmdk &&
+        qemu-img create -q -f vmdk -b web.vmdk -F vmdk snap.vmdk && sed s/web-flat/none/ web.vmdk >hollow.vmdk &&
+        qemu-img convert -O vmdk -o subformat=streamOptimized disk web-1.vmdk && cp web-1.vmdk web-2.vmdk &&
+        cp /usr/share/OVMF/OVMF_VARS.fd vm-100-disk-0.raw && cp /usr/share/OVMF/OVMF_VARS_4M.ms.fd web_VARS.fd",
+    );
+    let (stream, vmx, ovf) =
+        (std::fs::read(host.path("web-1.vmdk")).unwrap(), sample("web.vmx", &[]), sample("web.ovf", &[]));
+    let ova = kit::ova(&ovf, &[("web-1.vmdk", &stream), ("web-2.vmdk", &stream)]);
+    let proxmox = sample("qemu-server.conf", &["scsi0:", "tpmstate0"]).replace("32G", "1152K");
+    let pulled = vmx.replace("\"web\"", "\"Windows 10 x64\"") + "ethernet0.startConnected = \"FALSE\"\n";
+    for (arguments, content, says) in [
+        ("100.conf", proxmox.clone().into_bytes(), "(local-lvm:vm-100-disk-0), not taken"),
+        (
+            "100.conf --dns 192.0.2.9",
+            proxmox.replace("nameserver:", "#").into_bytes(),
+            "net1: bridge=br0,link=down",
+        ),
+        ("web.xml --skip sda", sample("libvirt.xml", &["tpm", "<backend"]).into_bytes(), "nvram, copied"),
+        ("web.vmx", pulled.into_bytes(), "link=down,model=e1000,mac=bc:24:11:00:00:01"),
+        ("web.vmx", vmx.replace("web.vmdk", "snap.vmdk").into_bytes(), "cannot take scsi0:0"),
+        ("web.vmx", vmx.replace("web.vmdk", "hollow.vmdk").into_bytes(), "none.vmdk"),
+        ("web.ovf", ovf.replace("1152", "4096").into_bytes(), "disk0, copied"),
+        ("desk.ovf", sample_bytes("virtualbox.ovf"), "net0: bridge=br0"),
+        ("web.ova", ova.clone(), "disk1, copied"),
+        ("web.ova", ova[..ova.len() / 2].to_vec(), "cannot import"),
+        ("web.ova", kit::ova(&ovf, &[("web-1.vmdk", &stream)]), "web-2.vmdk"),
+    ] {
+        std::fs::write(host.path(words(arguments)[0]), content).unwrap();
+        let [plan, done] = ["--dry-run", ""].map(|option| {
+            let output =
+                host.shell(&format!("cairn vm import {arguments} --bridge br0 --format json {option}"));
+            match serde_json::from_slice::<Value>(&output.stdout) {
+                Ok(it) => format!("{} {} {}", it["name"].as_str().unwrap(), it["plan"], it["differences"]),
+                Err(_) => String::from_utf8_lossy(&output.stderr).lines().last().unwrap().to_owned(),
+            }
+        });
+        assert!(plan == done && plan.contains(says), "{arguments}:\n{plan}\n{done}");
+        if arguments == "web.ovf" {
+            assert_eq!(json(host, "image info vms/web")["size"], 4 << 20);
+        }
+        if !done.starts_with('{') {
+            sh(host, &format!("cairn vm rm {} --disks", words(&done)[0]));
+        }
+        assert_eq!(images(host), [""; 0]);
+    }
+}
+
+// Needs: uefi-disks
+#[test]
+fn a_uefi_disk_without_its_variables_starts_its_loader() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let kernel = write_system(&host.path("initrd"), "");
+    sh(
+        host,
+        &format!(
+            "truncate -s 40M disk.raw && echo ,,U | sfdisk -q --label gpt disk.raw && mformat -i disk.raw@@1M -T 65536 &&
+            mmd -i disk.raw@@1M EFI EFI/debian && mcopy -i disk.raw@@1M {} ::EFI/debian/grubx64.efi &&
+            printf 'name: web\\nbios: ovmf\\nmemory: 256\\nvirtio0: local:disk\\n' >100.conf",
+            kernel.display()
+        ),
+    );
+    for command in ["import 100.conf --start", "create web --from disk.raw --uefi --memory 256MiB --cpus 1"] {
+        sh(host, &format!("cairn vm {command}"));
+        let (_keys, lines) = terminal(host, "web");
+        let said = std::iter::repeat_with(|| lines.recv_timeout(SOON).unwrap())
+            .find(|line| line.contains("starting Boot"));
+        assert!(said.as_ref().unwrap().contains("grubx64.efi"), "{command}: {said:?}");
+        sh(host, "cairn vm stop web && cairn vm rm web --disks");
     }
 }
 
@@ -160,7 +248,7 @@ fn each_kind_of_definition_boots_with_its_uuid() {
         sample("qemu-server.conf", &["scsi0:", "tpmstate0", "efidisk0", "ovmf", "q35"]).replace("32G", "32M");
     let ovf = sample("web.ovf", &["efi"]).replace("1152", "32768").replace("1179648", "33554432");
     let definitions = [
-        ("100.conf", proxmox.replace('\n', "\r\n").into_bytes(), "0000:00:12.0"),
+        ("100.conf --storage ceph", proxmox.replace('\n', "\r\n").into_bytes(), "0000:00:12.0"),
         ("web.vma", kit::vma(&proxmox, &[("drive-scsi1", &disk)]), MAC),
         ("web.xml --skip sda", sample("libvirt.xml", &["OVMF", "tpm", "<backend"]).into_bytes(), MAC),
         ("web.vmx", sample("web.vmx", &["efi"]).into_bytes(), UUID),

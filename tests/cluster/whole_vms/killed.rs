@@ -124,7 +124,10 @@ fn mirroring_resumes_after_a_killed_removal_of_the_promoted_vm() {
 fn a_killed_import_leaves_no_vm_with_a_disk_of_proxmox_and_can_be_repeated() {
     let hosts = one_machine();
     let host = &hosts.all()[0];
-    sh(host, "printf 'name: web\\nscsi0: pve:vm-100-disk-0\\nscsi1: pve:vm-100-disk-1\\n' >100.conf");
+    sh(
+        host,
+        "printf 'name: web\\nscsi0: cairn-vms:vm-100-disk-0\\nscsi1: cairn-vms:vm-100-disk-1\\n' >100.conf",
+    );
     for index in 0..2 {
         sh(
             host,

@@ -3,6 +3,7 @@
 mod backups;
 mod disaster;
 mod fleet;
+mod foreign_disks;
 mod identities;
 mod imports;
 mod jobs;

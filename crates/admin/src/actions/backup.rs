@@ -1,13 +1,13 @@
-//! Makes, verifies and removes backups of VMs.
+//! Makes, verifies and removes backups.
 
 use super::prelude::*;
 use crate::vm::Subject;
 use crate::vm::actions::snapshot::consistency;
 use crate::vm::backup::{Made, Options};
+use crate::vm::disks::{DiskSet, Name};
 use crate::vm::snapshots::parse_note;
 use crate::vm::targets::{self, Place, Selection};
 use cairn_backup::{BackupId, Folder, Target};
-use cairn_ha::VmName;
 use cairn_mon_api::vm_schedules::parse_target_name;
 use cairn_types::Timestamp;
 
@@ -18,13 +18,13 @@ outputs! {
     Verified { verified: usize }
 }
 
-/// Back up a VM, also while it runs
+/// Back up a VM, an image or an RBD group, also while it is in use
 ///
 /// Backups are incremental: only changes since the last backup in this target are read and stored.
 #[derive(clap::Args)]
 pub struct Create {
-    /// Name of the VM
-    name: VmName,
+    /// Name of the VM, or POOL/IMAGE, or group:POOL/GROUP
+    name: Name,
     /// The backup target, if there are several
     #[arg(long, value_name = "NAME", value_parser = parse_target_name)]
     target: Option<String>,
@@ -46,26 +46,35 @@ impl Action for Create {
     type Output = BackedUp;
 
     fn subject(&self) -> Option<String> {
-        Some(self.name.to_string())
+        self.name.vm().map(ToString::to_string)
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        let vm = Subject::read(admin, name).await?;
         let (target, known) = targets::named(admin.mon(), self.target.as_deref()).await?;
-        let folder = targets::open_to_write(admin, &target, &known).await?.folder_for(name, vm.uuid())?;
         let note = self.note.as_deref().unwrap_or_default();
         let options =
             Options { target: known.id, note, is_full: self.full, schedule: None, freezes: !self.no_freeze };
-        let made = vm.back_up(&folder.writer()?, &options).await;
-        targets::report(admin, &target, &folder).await;
+        let (folder, made, remark);
+        if let Name::Vm(name) = name {
+            let vm = Subject::read(admin, name).await?;
+            folder = targets::open_to_write(admin, &target, &known).await?.folder_for(name, vm.uuid())?;
+            made = vm.back_up(&folder.writer()?, &options).await;
+            remark = consistency(&vm, made.as_ref().is_ok_and(|made| made.manifest.frozen));
+        } else {
+            let set = DiskSet::find(admin, name).await?;
+            set.require(admin)?;
+            folder = set.folder_in(&targets::open_to_write(admin, &target, &known).await?)?;
+            (made, remark) = (set.back_up(admin, &folder.writer()?, &options).await, "");
+        }
+        targets::report(admin, &target, &folder, None).await;
         let Made { id, manifest, read, .. } = made?;
         let (stored, frozen) = (manifest.stored, manifest.frozen);
         let text = format!(
-            "Created backup {id} of VM {name} in {target}: {} read, {} stored.{}",
+            "Created backup {id} of {} in {target}: {} read, {} stored.{remark}",
+            name.in_words(),
             text::bytes(read),
             text::bytes(stored),
-            consistency(&vm, frozen)
         );
         done(text, BackedUp { name: name.to_string(), backup: id.to_string(), target, read, stored, frozen })
     }
@@ -76,8 +85,8 @@ impl Action for Create {
 /// Later backups do not build on a file that is found to be damaged. With --path it needs no cluster.
 #[derive(clap::Args)]
 pub struct Verify {
-    /// Name of the VM [default: all]
-    name: Option<VmName>,
+    /// Name of the VM, image or group [default: all]
+    name: Option<Name>,
     /// Only this backup
     #[arg(long, value_name = "ID")]
     backup: Option<BackupId>,
@@ -103,10 +112,10 @@ async fn verify(
     for folder in selection.folders(target)? {
         let reader = folder.reader()?;
         let backups = selection.among(&folder, &reader.contents.backups);
-        let Some(vm) = backups.last().map(|backup| &backup.vm) else { continue };
+        let Some(vm) = backups.last().map(|backup| cairn_backup::in_words(&backup.name)) else { continue };
         let progress = progress::bar(&format!("verifying {vm}"), "bytes");
         let damaged = reader.verify(&backups, Timestamp(now_ms()), progress.counter()).await;
-        failed.extend(damaged.iter().map(|(id, why)| format!("{id} of VM {vm}: {why}")));
+        failed.extend(damaged.iter().map(|(id, why)| format!("{id} of {vm}: {why}")));
         verified += backups.len();
         report(&folder).await;
     }
@@ -130,7 +139,7 @@ impl Action for Verify {
     type Output = Verified;
 
     fn subject(&self) -> Option<String> {
-        self.name.as_ref().map(ToString::to_string)
+        self.name.as_ref()?.vm().map(ToString::to_string)
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
@@ -139,10 +148,13 @@ impl Action for Verify {
             None => Selection { id: self.backup, ..Selection::default() },
         };
         let verified = verify(&self.place.open(admin).await?, &selection, async |folder| {
-            self.place.report(admin, folder).await
+            self.place.report(admin, folder, None).await
         })
         .await;
-        let vanished = self.place.report_vanished(admin, self.name.as_ref(), 1).await?;
+        let vanished = match self.name.as_ref().map(Name::vm) {
+            Some(None) => Vec::new(),
+            only => self.place.report_vanished(admin, only.flatten(), 1).await?,
+        };
         if vanished.is_empty() {
             return verified;
         }
@@ -159,8 +171,8 @@ impl Action for Verify {
 /// Remove a backup; all others stay complete
 #[derive(clap::Args)]
 pub struct Remove {
-    /// Name of the VM
-    name: VmName,
+    /// Name of the VM, or POOL/IMAGE, or group:POOL/GROUP
+    name: Name,
     /// The backup, as `cairn backup ls` names it
     #[arg(required_unless_present = "damaged")]
     backup: Option<BackupId>,
@@ -178,12 +190,15 @@ impl Action for Remove {
     type Output = Removed;
 
     fn subject(&self) -> Option<String> {
-        Some(self.name.to_string())
+        self.name.vm().map(ToString::to_string)
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Remove { name, backup: id, place, .. } = self;
-        if self.damaged && !place.report_vanished(admin, Some(name), 0).await?.is_empty() {
+        if self.damaged
+            && name.vm().is_some()
+            && !place.report_vanished(admin, name.vm(), 0).await?.is_empty()
+        {
             let text =
                 format!("No file of the backups of VM {name} is left. They no longer count as damaged.");
             return done(text, Removed { removed: String::new() });
@@ -198,12 +213,13 @@ impl Action for Remove {
         };
         let ids = meant.iter().map(|it| writer.remove(it).map(|()| it.id.to_string()));
         let ids = ids.collect::<anyhow::Result<Vec<_>>>();
-        place.report(admin, &folder).await;
+        place.report(admin, &folder, Some(&name.to_string())).await;
+        let name = name.in_words();
         let id = ids?.join(", ");
         if id.is_empty() {
-            return done(format!("No backup of VM {name} is known to be damaged."), Removed { removed: id });
+            return done(format!("No backup of {name} is known to be damaged."), Removed { removed: id });
         }
-        let mut text = format!("Removed backup {id} of VM {name}.");
+        let mut text = format!("Removed backup {id} of {name}.");
         if let Err(error) = admin.interruptible(writer.compact()).await {
             text += &format!(" Not all of its space is free yet: {}.", crate::sentence(&error));
         }

@@ -3,14 +3,15 @@
 use super::prelude::*;
 use crate::dependants::schedules;
 use crate::vm::actions::schedule::{Timing, require_series};
+use crate::vm::disks::{DiskSet, require_pool};
 use crate::vm::targets;
 use cairn_mon_api::Query;
 use cairn_mon_api::hardware::parse_tag;
 use cairn_mon_api::vm_schedules::{BackupJob, Plan, VmScheduleCommand, parse_target_name};
 
 outputs! {
-    /// A backup job. Without a tag it covers all VMs. It has no number below cluster level 4.
-    ChangedJob { id: Option<u32>, target: String, tag: Option<String> }
+    /// A backup job. Without a tag or images it covers all VMs. It has no number below cluster level 4.
+    ChangedJob { id: Option<u32>, target: String, tag: Option<String>, images: Option<String> }
 }
 
 #[derive(clap::Args)]
@@ -18,6 +19,9 @@ struct Scope {
     /// Only the VMs with this tag [default: all VMs]
     #[arg(long, value_parser = parse_tag)]
     tag: Option<String>,
+    /// Instead of VMs: the images and groups of a POOL or a POOL/NAMESPACE/, one POOL/IMAGE, or group:POOL/GROUP
+    #[arg(long, value_name = "IMAGES", conflicts_with = "tag")]
+    images: Option<String>,
     /// The backup target, if there are several
     #[arg(long, value_name = "NAME", value_parser = parse_target_name)]
     target: Option<String>,
@@ -26,7 +30,7 @@ struct Scope {
 impl Scope {
     async fn new_job(&self, admin: &Admin) -> anyhow::Result<BackupJob> {
         let (target, _) = targets::named(admin.mon(), self.target.as_deref()).await?;
-        Ok(BackupJob { target, tag: self.tag.clone(), number: None })
+        Ok(BackupJob { target, tag: self.tag.clone(), number: None, images: self.images.clone() })
     }
 }
 
@@ -37,13 +41,13 @@ async fn jobs(admin: &Admin, accept: impl Fn(&BackupJob) -> bool) -> anyhow::Res
 }
 
 async fn siblings(admin: &Admin, of: &BackupJob) -> anyhow::Result<Vec<(BackupJob, Plan)>> {
-    jobs(admin, |job| job.target == of.target && job.tag == of.tag).await
+    jobs(admin, |job| job.target == of.target && job.tag == of.tag && job.images == of.images).await
 }
 
 #[derive(clap::Args)]
 struct Which {
     /// Number of the job; without it, the only job with that tag and target
-    #[arg(conflicts_with_all = ["tag", "target"])]
+    #[arg(conflicts_with_all = ["tag", "images", "target"])]
     job: Option<u32>,
     #[command(flatten)]
     scope: Scope,
@@ -67,26 +71,30 @@ impl Which {
 }
 
 fn vms_of(job: &BackupJob) -> String {
-    job.tag.as_ref().map_or("all VMs".to_owned(), |tag| format!("the VMs with tag {tag}"))
+    let vms = || job.tag.as_ref().map_or("all VMs".to_owned(), |tag| format!("the VMs with tag {tag}"));
+    job.images.clone().unwrap_or_else(vms)
 }
 
 fn name_of(job: &BackupJob) -> String {
     job.number.map_or("The job".to_owned(), |number| format!("Job {number}"))
 }
 
-fn changed(BackupJob { target, tag, number }: BackupJob) -> ChangedJob {
-    ChangedJob { id: number, target, tag }
+fn changed(BackupJob { target, tag, number, images }: BackupJob) -> ChangedJob {
+    ChangedJob { id: number, target, tag, images }
 }
 
 async fn describe(admin: &Admin, job: &BackupJob, plan: &Plan) -> anyhow::Result<String> {
     let (every, keep) = (text::time_in_words(Duration::from_millis(plan.every_ms)), plan.keep.in_words());
     let vms = admin.mon().vm_outlines().await?;
-    let count = vms.iter().filter(|vm| job.tag.as_ref().is_none_or(|tag| vm.tags.contains(tag))).count();
+    let count = match &job.images {
+        Some(scope) => DiskSet::covered_by(admin, scope).await?.len(),
+        None => vms.iter().filter(|vm| job.tag.as_ref().is_none_or(|tag| vm.tags.contains(tag))).count(),
+    };
     let (name, vms, target) = (name_of(job), vms_of(job), &job.target);
     Ok(format!("{name} backs up {vms} ({count} now) to {target} every {every}. Retention: {keep}."))
 }
 
-/// Add a job that backs up all VMs, or those with a tag
+/// Add a job that backs up all VMs, those with a tag, or the images of other hypervisors
 ///
 /// It also covers VMs that are created, restored or tagged later. It runs beside other jobs and the VMs' own schedules,
 /// and prunes only its own backups. Nothing is added if the same job exists.
@@ -105,6 +113,11 @@ impl Action for Add {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (new, plan) = (self.scope.new_job(admin).await?, self.timing.plan(None, true)?);
+        if let Some(scope) = &new.images {
+            require_series(admin, "a job for images").await?;
+            require_pool(admin, scope.trim_start_matches("group:"))?;
+            DiskSet::covered_by(admin, scope).await?.iter().try_for_each(|set| set.require(admin))?;
+        }
         let is_another = |(job, other): &(BackupJob, Plan)| job.tag != new.tag || !other.is_like(&plan);
         if jobs(admin, |job| job.target == new.target).await?.iter().any(is_another) {
             require_series(admin, &format!("a further job in {}", new.target)).await?;

@@ -35,6 +35,7 @@ mod pool_coding;
 mod pool_replicas;
 mod pool_rule;
 pub mod power;
+pub mod pull;
 pub mod rule;
 pub mod schedule;
 pub mod snap;

@@ -8,7 +8,6 @@ use crate::Admin;
 use crate::io::{ClientIo, MonIo, PoolIo, within};
 use crate::session::IMAGE_TIMEOUT;
 use crate::vm::Found;
-use anyhow::{anyhow, bail};
 use cairn_client::image::{self, Image, ImageError, LockPolicy, Opener, UserKind};
 use cairn_ha::VmName;
 use cairn_wire::ErrorCode;
@@ -136,10 +135,10 @@ impl<'a, P: PoolIo> Guard<'a, P> {
         for vm in vms {
             let whole = self.pool.client().mon().vm(vm).await;
             if whole.is_ok_and(|whole| whole.vm.placement.occupies().is_some()) {
-                bail!(
+                return Err(crate::error::in_use(format!(
                     "cannot {}: it is in use by VM {vm}; stop it first with `cairn vm shutdown {vm}`",
                     self.what()
-                );
+                )));
             }
         }
         Ok(())
@@ -215,7 +214,12 @@ impl<'a, P: PoolIo> Guard<'a, P> {
             return refuse(&self.what(), dependants);
         }
         let Some(first) = dependants.first() else { return Ok(()) };
-        Err(anyhow!("cannot {}: it is in use by {}; {}", self.what(), listed(dependants), first.remedy()))
+        Err(crate::error::in_use(format!(
+            "cannot {}: it is in use by {}; {}",
+            self.what(),
+            listed(dependants),
+            first.remedy()
+        )))
     }
 }
 

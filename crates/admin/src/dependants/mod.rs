@@ -9,7 +9,6 @@ pub use objects::{check_object, is_reserved};
 
 use crate::io::{ClientIo, MonIo, PoolIo};
 use crate::session::{IMAGE_TIMEOUT, unexpected};
-use anyhow::bail;
 use cairn_client::image::{self, ImageError, InTrash, Opener, PROTECTED, Snapshot};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
@@ -85,7 +84,11 @@ pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()>
     let Some(first) = dependants.first() else { return Ok(()) };
     // This cluster cannot know the schedules of another one.
     let or = if matches!(first, Dependant::Source(_)) { "and" } else { "or" };
-    bail!("cannot {what}: it is in use by {}; {}, {or} add --force", listed(dependants), first.remedy())
+    Err(crate::error::in_use(format!(
+        "cannot {what}: it is in use by {}; {}, {or} add --force",
+        listed(dependants),
+        first.remedy()
+    )))
 }
 
 fn listed(dependants: &[Dependant]) -> String {
@@ -288,7 +291,7 @@ pub(crate) async fn check_unused(pool: &Pool) -> anyhow::Result<()> {
     match image::check_unused(pool).await {
         Err(ImageError::InUse { name, client, addr }) => {
             let who = in_words(pool, &Opener { client, addr, is_writer: true });
-            bail!("image '{name}' is in use by {who}; stop that client first")
+            Err(crate::error::in_use(format!("image '{name}' is in use by {who}; stop that client first")))
         }
         checked => Ok(checked?),
     }

@@ -28,7 +28,7 @@ pub struct BackupTarget {
 /// A backup of a VM.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Backup {
-    /// The name that the VM had.
+    /// The name that the VM had, or `POOL/IMAGE`, or `group:POOL/GROUP`.
     pub vm: String,
     /// The name that it has now; none if the cluster does not have it.
     pub vm_now: Option<String>,
@@ -128,7 +128,7 @@ impl Backups {
             for backup in selection.among(&folder, &contents.backups) {
                 let manifest = backup.manifest.as_ref().ok();
                 all.backups.push(Backup {
-                    vm: backup.vm.to_string(),
+                    vm: backup.name.clone(),
                     vm_now: None,
                     uuid: format!("{:032x}", folder.uuid),
                     id: backup.id.to_string(),
@@ -173,6 +173,8 @@ pub struct BackupJob {
     pub target: String,
     /// The tag of its VMs; none for all VMs.
     pub tag: Option<String>,
+    /// The images that it backs up instead of VMs.
+    pub images: Option<String>,
     /// Time between two runs, milliseconds.
     pub every_ms: u64,
     /// Time of day in UTC from which intervals count, such as 02:30.
@@ -205,15 +207,21 @@ pub fn jobs(map: &cairn_mon_api::ScheduleMap) -> Vec<BackupJob> {
             id: job.number,
             target: job.target.clone(),
             tag: job.tag.clone(),
+            images: job.images.clone(),
             every_ms: plan.every_ms,
             at: super::vm_snapshots::time_of_day(plan.at_ms),
             keep: plan.keep.to_string(),
             full_every_ms: plan.upkeep.full_every_ms,
             verify_every_ms: plan.upkeep.verify_every_ms,
-            vms: runs.clone().count(),
+            vms: runs.clone().filter(|(key, _)| key.images.is_none()).count(),
             newest_ms: runs.clone().filter_map(|(_, it)| Some(it.last?.at.0)).max(),
             failures: runs
-                .filter_map(|(key, it)| Some((key.vm.to_string(), it.failure.as_ref()?.why.clone())))
+                .filter_map(|(key, it)| {
+                    Some((
+                        key.images.clone().unwrap_or_else(|| key.vm.to_string()),
+                        it.failure.as_ref()?.why.clone(),
+                    ))
+                })
                 .collect(),
         }
     };

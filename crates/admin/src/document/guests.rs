@@ -68,12 +68,14 @@ pub struct GuestSetup {
     pub on_panic: String,
     /// Public keys that may log in.
     pub ssh_keys: Vec<String>,
-    /// Static addresses. Those of other cards than the first begin with the card, as in `net1=192.0.2.10/24`.
+    /// Static addresses, and `dhcp`, `dhcp6` or `slaac` beside them. Those of other cards than the first begin with the card, as in `net1=192.0.2.10/24`.
     pub ip: Vec<String>,
     /// Default routers.
     pub gateway: Vec<String>,
     /// Name servers.
     pub dns: Vec<String>,
+    /// Domains in which short names are looked up.
+    pub search: Vec<String>,
     /// Name of the default user, if it is not the image's.
     pub user: Option<String>,
     /// Whether that user is given a password.
@@ -89,6 +91,8 @@ impl GuestSetup {
         for (index, (slot, net)) in hardware.net_slots().enumerate() {
             let card = if index == 0 { String::new() } else { format!("net{slot}=") };
             ip.extend(init.addresses_of(net.mac).map(|address| format!("{card}{address}")));
+            let dynamic = init.dynamic.iter().filter(|(mac, _)| *mac == net.mac);
+            ip.extend(dynamic.map(|(_, way)| format!("{card}{}", way.name())));
         }
         let on_panic = if hardware.guest.restarts_on_panic { "restart" } else { "stay" }.to_owned();
         GuestSetup {
@@ -99,6 +103,7 @@ impl GuestSetup {
             ip,
             gateway: texts(&init.gateways),
             dns: texts(&init.dns),
+            search: init.search,
             ssh_keys: init.ssh_keys,
         }
     }

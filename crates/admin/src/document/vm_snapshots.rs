@@ -101,7 +101,7 @@ pub(super) fn time_of_day(ms: u64) -> String {
 
 /// The schedules of one VM, or of all.
 pub fn schedules(map: &ScheduleMap, vm: Option<&VmName>) -> Vec<VmSchedule> {
-    let all = map.vms.iter().filter(|(job, _)| vm.is_none_or(|vm| *vm == job.vm));
+    let all = map.vms.iter().filter(|(job, _)| job.images.is_none() && vm.is_none_or(|vm| *vm == job.vm));
     all.map(|(job, schedule)| VmSchedule {
         vm: job.vm.to_string(),
         backup: job.backup.clone(),

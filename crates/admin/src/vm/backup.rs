@@ -89,12 +89,7 @@ impl<A: AdminIo> Subject<'_, A> {
         let start = format!("backup-{:08x}", options.target as u32);
         let is_own =
             |it: &Snapshot<A::Pool>| it.record.kind == Kind::Backup && it.record.name.starts_with(&start);
-        // Neither must keep a VM from its backup.
-        let warn = |error: anyhow::Error| progress::note(&sentence(&error));
-        if !Canary::TrustBackupBase.is_on() {
-            self.admin.interruptible(writer.check_touched()).await?.into_iter().for_each(warn);
-        }
-        writer.collect().map(drop).unwrap_or_else(warn);
+        prepare(self.admin, writer).await?;
         let chains = writer.contents()?.chains;
         let is_base = |it: &Snapshot<A::Pool>| {
             it.record
@@ -127,71 +122,113 @@ impl<A: AdminIo> Subject<'_, A> {
         earlier: &[Snapshot<A::Pool>],
         options: &Options<'_>,
     ) -> anyhow::Result<Made> {
-        let (record, contents) = (&snapshot.record, writer.contents()?);
-        let (chains, mut is_full) = (&contents.chains, true);
-        let (mut images, mut read, mut stored) = (Vec::new(), 0, 0);
+        let (record, chains) = (&snapshot.record, writer.contents()?.chains);
         let (map, mut sources) = (self.client.refresh().await?, Vec::new());
         for reference in std::collections::BTreeSet::from_iter(record.vm.hardware.images()) {
             let found = Found::get(self.client, reference).await?;
             let (at, state, base) = match state_of(snapshot, reference) {
                 Some(state) => {
-                    (Some(record.name.as_str()), state, base_of(&found, earlier, chains, &map).await?)
+                    (Some(record.name.clone()), state, base_of(&found, earlier, &chains, &map).await?)
                 }
                 None => (None, found.state().await?, None),
             };
-            is_full &= base.is_none();
-            let comparison =
-                Comparison::open(&found.pool, &found.name, base.map(|(name, _)| name), at).await?;
-            let (size, from) = (comparison.size(), base.map_or(State::EMPTY, |(_, state)| state));
-            if options.is_full || !chains.is_sound(state) {
-                let progress = progress::bar(&format!("saving {found}"), "bytes");
-                let added = writer.add_layer(from, state, async |out| {
-                    let names = [from, state].map(State::snapshot);
-                    let read =
-                        export_diff_as(&comparison, names, out, &|done| progress.counter()(done, size))
-                            .await?;
-                    ensure!(
-                        at.is_some() || found.state().await? == state,
-                        "image {found} was written meanwhile; retry"
-                    );
-                    Ok(read)
-                });
-                let (layer, bytes) = added.await?;
-                (read, stored) = (read + bytes, stored + layer.len);
-            }
-            let (pool, order) =
-                (found.pool.pool_name().to_owned(), image::info(&found.pool, &found.name).await?.order);
-            let metadata = SavedMetadata(image::metadata(&found.pool, &found.id).await?);
-            images.push(SavedImage { image: reference.clone(), pool, size, order, state, metadata });
-            sources.push(found);
+            let base = base.map(|(name, state)| (name.to_owned(), state));
+            sources.push(Source { found, reference: reference.clone(), at, state, base });
         }
-        let map = self.client.refresh().await?;
-        sources.retain(|found| holes_since(&map, found.pool.pool_id(), &found.id).is_some());
-        let mut note = options.note.to_owned();
-        if !sources.is_empty() {
-            note = format!("LOST DATA in {}. {note}", crate::last_replicas::names(sources.iter()))
-                .trim_end()
-                .to_owned();
-            progress::note(&format!("the backup of {} is marked: {note}", self.name));
-        }
-        let manifest = Manifest {
-            format: FORMAT,
-            cluster: map.fsid.to_string(),
-            scheduled: options.schedule.is_some(),
-            series: options.schedule.and_then(|plan| plan.series),
-            frozen: record.frozen,
-            note,
-            stored,
-            vm: record.vm.clone(),
-            images,
-            full_at: if is_full { Some(record.created) } else { last_full(&contents) },
-            surroundings: Some(self.surroundings().await?),
-        };
-        Ok(Made {
-            id: writer.commit(record.created, &manifest)?,
-            manifest,
-            read,
-            has_holes: !sources.is_empty(),
-        })
+        let mut made = save(self.client, writer, &sources, record.created, options).await?;
+        (made.manifest.vm, made.manifest.frozen) = (Some(record.vm.clone()), record.frozen);
+        made.manifest.surroundings = Some(self.surroundings().await?);
+        made.commit(writer)
     }
+}
+
+/// An image that goes into a backup.
+pub(super) struct Source<P> {
+    pub found: Found<P>,
+    pub reference: ImageId,
+    /// Its snapshot. An image that guests only read has none.
+    pub at: Option<String>,
+    pub state: State,
+    /// An earlier snapshot that the target has.
+    pub base: Option<(String, State)>,
+}
+
+impl Made {
+    pub(super) fn commit(self, writer: &Writer) -> anyhow::Result<Made> {
+        Ok(Made { id: writer.commit(self.id.time(), &self.manifest)?, ..self })
+    }
+}
+
+/// Finds damage that a new backup must not build on, and frees space. Neither must prevent the backup.
+pub(super) async fn prepare<A: AdminIo>(admin: &A, writer: &Writer) -> anyhow::Result<()> {
+    if !Canary::TrustBackupBase.is_on() {
+        admin.interruptible(writer.check_touched()).await?.into_iter().for_each(warn);
+    }
+    writer.collect().map(drop).unwrap_or_else(warn);
+    Ok(())
+}
+
+pub(super) fn warn(error: anyhow::Error) {
+    progress::note(&sentence(&error));
+}
+
+/// Adds the layers of images. The caller says in the manifest whose they are, and commits it.
+pub(super) async fn save<C: ClientIo>(
+    client: &C,
+    writer: &Writer,
+    sources: &[Source<C::Pool>],
+    created: Timestamp,
+    options: &Options<'_>,
+) -> anyhow::Result<Made> {
+    let (contents, mut images, mut read, mut stored) = (writer.contents()?, Vec::new(), 0, 0);
+    for Source { found, reference, at, state, base } in sources {
+        let (state, base_name) = (*state, base.as_ref().map(|(name, _)| name.as_str()));
+        let comparison = Comparison::open(&found.pool, &found.name, base_name, at.as_deref()).await?;
+        let (size, from) = (comparison.size(), base.as_ref().map_or(State::EMPTY, |(_, state)| *state));
+        if options.is_full || !contents.chains.is_sound(state) {
+            let progress = progress::bar(&format!("saving {found}"), "bytes");
+            let added = writer.add_layer(from, state, async |out| {
+                let names = [from, state].map(State::snapshot);
+                let read =
+                    export_diff_as(&comparison, names, out, &|done| progress.counter()(done, size)).await?;
+                ensure!(
+                    at.is_some() || found.state().await? == state,
+                    "image {found} was written meanwhile; retry"
+                );
+                Ok(read)
+            });
+            let (layer, bytes) = added.await?;
+            (read, stored) = (read + bytes, stored + layer.len);
+        }
+        let (pool, order) =
+            (found.pool.pool_name().to_owned(), image::info(&found.pool, &found.name).await?.order);
+        let metadata = SavedMetadata(image::metadata(&found.pool, &found.id).await?);
+        images.push(SavedImage { image: reference.clone(), pool, size, order, state, metadata });
+    }
+    let map = client.refresh().await?;
+    let mut lost: Vec<_> = sources.iter().map(|source| &source.found).collect();
+    lost.retain(|found| holes_since(&map, found.pool.pool_id(), &found.id).is_some());
+    let mut note = options.note.to_owned();
+    if !lost.is_empty() {
+        note = format!("LOST DATA in {}. {note}", crate::last_replicas::names(lost.iter()))
+            .trim_end()
+            .to_owned();
+        progress::note(&format!("the backup is marked: {note}"));
+    }
+    let is_full = sources.iter().all(|source| source.base.is_none());
+    let manifest = Manifest {
+        format: FORMAT,
+        cluster: map.fsid.to_string(),
+        scheduled: options.schedule.is_some(),
+        series: options.schedule.and_then(|plan| plan.series),
+        frozen: false,
+        note,
+        stored,
+        vm: None,
+        disks: None,
+        images,
+        full_at: if is_full { Some(created) } else { last_full(&contents) },
+        surroundings: None,
+    };
+    Ok(Made { id: BackupId::at(created), manifest, read, has_holes: !lost.is_empty() })
 }

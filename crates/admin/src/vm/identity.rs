@@ -98,7 +98,13 @@ pub fn renew_addresses(client: &impl ClientIo, hardware: &mut Hardware) -> Vec<S
     let mut lost: Vec<String> = addresses.map(|(_, address)| format!("static address {address}")).collect();
     lost.extend(hardware.firewall.sources.drain(..).map(|network| format!("allowed source {network}")));
     for net in &mut hardware.nets {
-        net.mac = Mac::from_random(client.random());
+        let old = std::mem::replace(&mut net.mac, Mac::from_random(client.random()));
+        if let Some(init) = &mut hardware.guest.init {
+            init.move_card(old, net.mac);
+            // It has lost its static address, and must not be left without any for IPv4.
+            let ways = [init.dynamic_of(net.mac), vec![cairn_mon_api::guest::Dynamic::Dhcp4]].concat();
+            init.set_dynamic(net.mac, &ways);
+        }
         if let Link::User { forwards } = &mut net.link {
             lost.extend(forwards.drain(..).map(|forward| format!("forwarded port {forward}")));
         }

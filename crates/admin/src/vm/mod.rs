@@ -18,10 +18,12 @@
 pub mod actions;
 pub(crate) mod backup;
 pub(crate) mod backup_key;
+mod boot_entry;
 mod canary;
 pub(crate) mod clone;
 pub(crate) mod copies;
 pub(crate) mod demotions;
+pub mod disks;
 pub(crate) mod failover;
 pub(crate) mod first_boot;
 mod found;

@@ -25,7 +25,11 @@ pub struct Restoring<'o> {
     pub force: bool,
 }
 
-async fn fill<P: PoolIo>(reader: &Reader, saved: &SavedImage, image: &Image<P>) -> anyhow::Result<()> {
+pub(super) async fn fill<P: PoolIo>(
+    reader: &Reader,
+    saved: &SavedImage,
+    image: &Image<P>,
+) -> anyhow::Result<()> {
     let (chain, name) = (reader.contents.chain(saved)?, image.info().name);
     for (index, layer) in chain.iter().enumerate() {
         let progress = progress::bar(&format!("restoring {name}, {} of {}", index + 1, chain.len()), "bytes");
@@ -51,7 +55,7 @@ impl Restoring<'_> {
         reader: &Reader,
         manifest: &Manifest,
     ) -> anyhow::Result<String> {
-        let saved = &manifest.vm;
+        let saved = manifest.vm()?;
         let replaced = self.replaced(admin, saved.hardware.uuid).await?;
         self.identify(admin, &mut saved.hardware.clone(), replaced.as_ref()).await?;
         let mut images = NewImages::new(admin);
@@ -198,17 +202,18 @@ impl Restoring<'_> {
             pools.push(admin.pool(pool).await.context("choose a pool with --pool")?);
             reader.contents.chain(saved)?;
         }
-        let first_disk = manifest.vm.hardware.disks.first().map(|disk| disk.image.name.as_str());
+        let vm = manifest.vm()?;
+        let first_disk = vm.hardware.disks.first().map(|disk| disk.image.name.as_str());
         let mut restored = std::collections::BTreeMap::new();
         for (saved, pool) in manifest.images.iter().zip(pools) {
-            let name = name_for(&saved.image.name, &manifest.vm.name, first_disk, self.name);
+            let name = name_for(&saved.image.name, &vm.name, first_disk, self.name);
             let (reference, image) =
                 images.begin(&pool, &name, CreateOptions { size: saved.size, order: saved.order }).await?;
             set_metadata(&pool, &image.info().id, &saved.metadata.0).await?;
             admin.interruptible(fill(reader, saved, &image)).await?;
             restored.insert(&saved.image, reference);
         }
-        let mut hardware = Hardware { hold: None, ..manifest.vm.hardware.settled() };
+        let mut hardware = Hardware { hold: None, ..vm.hardware.settled() };
         for image in hardware.images_mut() {
             *image = restored.get(&*image).context("the backup lacks one of the VM's images")?.clone();
         }

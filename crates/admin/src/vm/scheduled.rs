@@ -1,6 +1,7 @@
 //! One run of the schedule of a VM.
 
 use super::backup::{Made, Options, last_full};
+use super::disks::DiskSet;
 use super::heads::{Link, Origin};
 use super::lease::Lease;
 use super::snapshots::{self, Kind, Snapshot, one_side};
@@ -35,6 +36,10 @@ pub async fn run(
     at: Timestamp,
     surplus: Surplus<'_>,
 ) -> anyhow::Result<Pruned> {
+    if let (Some(scope), Some(target)) = (&job.images, &job.backup) {
+        admin.set_command(format!("cairn backup create {} --target {target}", ShellWord(scope)));
+        return back_up_disks(admin, scope, target, plan, at, surplus).await;
+    }
     admin.set_command(match &job.backup {
         Some(target) => format!("cairn backup create {} --target {target}", job.vm),
         None => format!("cairn vm snap create {}", job.vm),
@@ -56,8 +61,9 @@ pub async fn run(
             let known = schedules(admin.mon(), Query::Schedules).await?.backups;
             let have_vanished = known.get(&job.without_job()).is_some_and(|it| it.newest.is_some())
                 && folder.contents()?.backups.is_empty();
-            let outcome = back_up(&vm, (name, target.id), &folder, plan, surplus).await;
-            targets::report_with(admin, name, &folder, have_vanished.into()).await;
+            let make = async |writer: &Writer, options: &Options<'_>| vm.back_up(writer, options).await;
+            let outcome = back_up(admin, make, (name, target.id), &folder, plan, surplus).await;
+            targets::report_with(admin, name, &folder, None, have_vanished.into()).await;
             match outcome? {
                 _ if have_vanished => {
                     Ok(Err(anyhow!("the backup is made, but all earlier ones have vanished from {name}")))
@@ -138,8 +144,61 @@ async fn prune(mut all: Vec<Snapshot>, link: &Link, surplus: Surplus<'_>) -> Pru
     Ok(())
 }
 
+/// Backs up what a job for images covers. One that fails does not keep the others from their backups.
+async fn back_up_disks(
+    admin: &Admin,
+    scope: &str,
+    name: &str,
+    plan: &Plan,
+    at: Timestamp,
+    surplus: Surplus<'_>,
+) -> anyhow::Result<Pruned> {
+    let (_, target) = targets::named(admin.mon(), Some(name)).await?;
+    let (directory, sets) =
+        (targets::open_to_write(admin, name, &target).await?, DiskSet::covered_by(admin, scope).await?);
+    let every_ms = plan.every_ms.max(1);
+    let interval_began = at.0.saturating_sub((at.0 + every_ms - plan.at_ms % every_ms) % every_ms);
+    let (mut failures, mut pruned) = (Vec::new(), Ok(()));
+    for set in &sets {
+        let one = async {
+            let folder = set.folder_in(&directory)?;
+            let contents = folder.contents()?;
+            // The run is repeated if another image has failed.
+            let is_done = |it: &Backup| {
+                it.id.time().0 >= interval_began
+                    && it.manifest.as_ref().is_ok_and(|it| it.series == plan.series)
+                    && contents.problem(it).is_none()
+            };
+            if contents.backups.iter().any(is_done) {
+                return Ok(Ok(()));
+            }
+            let mut keeps_all = false;
+            for found in &set.images {
+                keeps_all |=
+                    crate::forbids_pruning(admin.client().await?, found.pool.id(), &found.id).await?;
+            }
+            let surplus: Surplus<'_> = if keeps_all { &|_| Vec::new() } else { surplus };
+            let make =
+                async |writer: &Writer, options: &Options<'_>| set.back_up(admin, writer, options).await;
+            let outcome = back_up(admin, make, (name, target.id), &folder, plan, surplus).await;
+            targets::report(admin, name, &folder, None).await;
+            outcome
+        };
+        match one.await {
+            Ok(outcome) => pruned = pruned.and(outcome),
+            Err(error) => failures.push(error),
+        }
+    }
+    let count = failures.len();
+    match failures.into_iter().next() {
+        Some(first) => Err(first.context(format!("{count} of {} backups have failed", sets.len()))),
+        None => Ok(pruned),
+    }
+}
+
 async fn back_up(
-    vm: &Subject<'_>,
+    admin: &Admin,
+    make: impl AsyncFn(&Writer, &Options<'_>) -> anyhow::Result<Made>,
     (name, target): (&str, u64),
     folder: &Folder,
     plan: &Plan,
@@ -154,7 +213,7 @@ async fn back_up(
     let is_full = last_full(&before).is_some_and(|last| is_due(full_every_ms, last));
     let options = Options { target, note: "", is_full, schedule: Some(plan), freezes: true };
     // Without a new backup, no old one is removed.
-    let mut made = vm.back_up(&writer, &options).await?;
+    let mut made = make(&writer, &options).await?;
     let is_stale = |it: &Backup| {
         before.problem(it).is_none() && is_due(verify_every_ms, it.verified.unwrap_or(it.id.time()))
     };
@@ -162,8 +221,8 @@ async fn back_up(
         let reader = folder.reader()?;
         let damaged = reader.verify(&Vec::from_iter(&reader.contents.backups), now, |_, _| {}).await;
         if damaged.iter().any(|(id, _)| *id == made.id) {
-            targets::report(vm.admin, name, folder).await;
-            made = vm.back_up(&writer, &Options { is_full: true, ..options }).await?;
+            targets::report(admin, name, folder, None).await;
+            made = make(&writer, &Options { is_full: true, ..options }).await?;
         }
     }
     // The older ones may be the last with all data.

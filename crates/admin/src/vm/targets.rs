@@ -1,6 +1,7 @@
 //! Finds backup targets, and the backups in them. Only the command line can name a path.
 
 use super::backup_key;
+use super::disks::{DiskSet, Name, require_pool};
 use super::subject::name_of;
 use crate::dependants::{if_allowed, schedules};
 use crate::error::{Fault, invalid, missing};
@@ -9,7 +10,9 @@ use crate::{Admin, progress, sentence};
 use anyhow::Context as _;
 use cairn_backup::{Backup, BackupId, Folder, Key, Target};
 use cairn_ha::VmName;
-use cairn_mon_api::vm_schedules::{BackupState, BackupTarget, VmJob, VmScheduleCommand, parse_target_name};
+use cairn_mon_api::vm_schedules::{
+    BackupState, BackupTarget, SERIES_LEVEL, VmJob, VmScheduleCommand, parse_target_name,
+};
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::MonClient;
 use cairn_types::{SharedMap, Timestamp};
@@ -48,11 +51,11 @@ impl Place {
     }
 
     /// Like [`report`], unless it is only a directory.
-    pub(crate) async fn report(&self, admin: &Admin, folder: &Folder) {
+    pub(crate) async fn report(&self, admin: &Admin, folder: &Folder, known_as: Option<&str>) {
         if self.path.is_none()
             && let Ok((target, _)) = named(admin.mon(), self.target.as_deref()).await
         {
-            report(admin, &target, folder).await;
+            report(admin, &target, folder, known_as).await;
         }
     }
 
@@ -88,23 +91,39 @@ impl Place {
     }
 }
 
-/// Tells the monitors which backups of a VM can be restored, for health and metrics.
-pub(crate) async fn report(admin: &Admin, target: &str, folder: &Folder) {
-    report_with(admin, target, folder, 0).await;
+/// Tells the monitors which backups of a VM can be restored, for health and metrics. `known_as` is its name, in case no backup is left to tell that.
+pub(crate) async fn report(admin: &Admin, target: &str, folder: &Folder, known_as: Option<&str>) {
+    report_with(admin, target, folder, known_as, 0).await;
 }
 
 /// Like [`report`], with a number of lost backups of which the folder has no trace.
-pub(crate) async fn report_with(admin: &Admin, target: &str, folder: &Folder, vanished: u32) {
+pub(crate) async fn report_with(
+    admin: &Admin,
+    target: &str,
+    folder: &Folder,
+    known_as: Option<&str>,
+    vanished: u32,
+) {
     let told = async {
-        let Some(vm) = name_of(admin, folder.uuid).await? else { return Ok(()) };
         let contents = folder.contents()?;
+        let images = contents
+            .backups
+            .iter()
+            .map(|it| it.name.as_str())
+            .chain(known_as)
+            .rfind(|name| name.contains('/'));
+        let job = match (name_of(admin, folder.uuid).await?, images) {
+            (Some(vm), _) => VmJob::own(vm, Some(target.to_owned())),
+            (None, Some(images)) if admin.mon().osd_map().await?.levels.cluster >= SERIES_LEVEL => {
+                VmJob::of_images(folder.uuid, images, target)
+            }
+            _ => return Ok(()),
+        };
         let (whole, damaged): (Vec<_>, Vec<_>) =
             contents.backups.iter().partition(|it| contents.problem(it).is_none());
         let (newest, damaged) = (whole.last().map(|it| it.id.time()), damaged.len() as u32 + vanished);
         let state = BackupState { checked: Timestamp(now_ms()), newest, damaged };
-        admin
-            .change(VmScheduleCommand::Checked((VmJob::own(vm, Some(target.to_owned())), state)).into())
-            .await?;
+        admin.change(VmScheduleCommand::Checked((job, state)).into()).await?;
         anyhow::Ok(())
     };
     if let Err(error) = told.await {
@@ -174,7 +193,7 @@ pub(crate) async fn open_to_write(
 #[derive(Clone, Default)]
 pub struct Selection {
     /// Those of VMs that had this name, even if they were removed.
-    pub name: Option<VmName>,
+    pub name: Option<Name>,
     /// Also those of this VM, under whatever name.
     pub uuid: Option<u128>,
     /// Of these, only the one with this id.
@@ -183,8 +202,14 @@ pub struct Selection {
 
 impl Selection {
     /// A right on one VM does not reach the backups of a former namesake.
-    pub async fn of(admin: &Admin, name: &VmName, id: Option<BackupId>) -> anyhow::Result<Selection> {
-        let uuid = super::vm_named(admin, name).await?.map(|vm| vm.hardware.uuid);
+    pub async fn of(admin: &Admin, name: &Name, id: Option<BackupId>) -> anyhow::Result<Selection> {
+        let uuid = match name {
+            Name::Vm(name) => super::vm_named(admin, name).await?.map(|vm| vm.hardware.uuid),
+            Name::Image(place) | Name::Group(place) => {
+                require_pool(admin, &place.pool)?;
+                DiskSet::find(admin, name).await.ok().map(|set| set.uuid)
+            }
+        };
         match admin.require("/vms", None) {
             Err(refused) if uuid.is_none() => Err(refused.into()),
             right => Ok(Selection { name: right.is_ok().then(|| name.clone()), uuid, id }),
@@ -200,7 +225,8 @@ impl Selection {
 
     /// Its part of the backups of a folder. A VM's last name also finds those from before a rename.
     pub(crate) fn among<'a>(&self, folder: &Folder, backups: &'a [Backup]) -> Vec<&'a Backup> {
-        let has_name = |backup: &Backup| self.name.as_ref() == Some(&backup.vm);
+        let name = self.name.as_ref().map(Name::to_string);
+        let has_name = |backup: &Backup| name.as_ref() == Some(&backup.name);
         let is_any = self.name.is_none() && self.uuid.is_none();
         let has_all = is_any || self.uuid == Some(folder.uuid) || backups.last().is_some_and(has_name);
         backups
@@ -210,15 +236,16 @@ impl Selection {
     }
 
     /// The error for a VM of which it finds nothing.
-    pub fn lacks(&self, name: &VmName) -> anyhow::Error {
+    pub fn lacks(&self, name: &Name) -> anyhow::Error {
         let which = self.id.map(|id| format!(" {id}")).unwrap_or_default();
         missing(format!(
-            "there is no backup{which} of VM {name}; `cairn backup ls` lists all, by the names that their VMs had then"
+            "there is no backup{which} of {}; `cairn backup ls` lists all, by the names that they had then",
+            name.in_words()
         ))
     }
 
     /// The newest one. It never guesses between two VMs that had the same name.
-    pub fn newest(&self, target: &Target, name: &VmName) -> anyhow::Result<(Folder, Backup)> {
+    pub fn newest(&self, target: &Target, name: &Name) -> anyhow::Result<(Folder, Backup)> {
         let (mut folders, mut found) = (self.folders(target)?, Vec::new());
         folders.sort_by_key(|folder| Some(folder.uuid) != self.uuid);
         for folder in folders {
@@ -229,7 +256,9 @@ impl Selection {
         }
         if found.len() > 1 {
             return Err(invalid(format!(
-                "several VMs had the name {name}: choose one of `cairn backup ls {name}` with --backup"
+                "several {} had the name {name}: choose one of `cairn backup ls {}` with --backup",
+                name.vm().map_or("images", |_| "VMs"),
+                cairn_types::ShellWord(&name.to_string())
             )));
         }
         found.pop().ok_or_else(|| self.lacks(name))

@@ -18,7 +18,7 @@ pub async fn carry_out(mon: MonClient, options: ClientOptions, run: VmRun) -> Ev
     let outcome = on_thread(mon.clone(), options, run).await;
     let (is_done, failure) = (outcome.is_ok(), outcome.flatten().err().as_ref().map(sentence));
     if let Some(why) = &failure {
-        tracing::warn!(vm = %job.vm, target = job.backup, "a schedule fails: {why}");
+        tracing::warn!(of = job.subject(), target = job.backup, "a schedule fails: {why}");
     }
     if let Err(error) =
         mon.change(VmScheduleCommand::Record(job.clone(), is_done.then_some(turn), failure).into()).await

@@ -92,7 +92,10 @@ impl<I: ObjectIo> Comparison<I> {
     }
 
     /// Returns whether both versions have the same size and bytes. What was written again may be the same.
-    pub(super) async fn is_same(&self) -> Result<bool, ImageError> {
+    ///
+    /// # Errors
+    /// If an operation fails.
+    pub async fn is_same(&self) -> Result<bool, ImageError> {
         let Some((_, from)) = self.from.as_ref().filter(|(_, from)| from.size() == self.size()) else {
             return Ok(false);
         };

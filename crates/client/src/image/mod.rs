@@ -46,6 +46,7 @@ mod diff;
 mod error;
 mod filling;
 mod gaps;
+mod groups;
 mod holes;
 mod in_use;
 mod layout;
@@ -84,6 +85,7 @@ pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
 pub use gaps::{complete_clones, completion_bytes, partial_clones};
+pub use groups::{Group, groups};
 pub use holes::{accept_loss, accepted_loss, images_with, restore_names};
 pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
@@ -101,14 +103,14 @@ pub use names::{
     FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, FEATURE_PARTIAL_COPY_UP, ORDER_DEFAULT,
 };
 pub use obstacles::{Interrupted, interrupted};
-pub use places::{data_users, namespaces, snap_ids_in_use};
+pub use places::{add_namespace, data_users, namespaces, snap_ids_in_use};
 pub use snapshots::{
     check_name as check_snapshot_name, protect_snapshot, rename_snapshot, rollback, snapshots,
 };
 pub use stream::{
     DiffHeader, DiffPart, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_diff_as,
-    export_image, export_moment, fill_from_diff, force_diff, image_stream_len, import_diff, merge_diffs,
-    read_diff,
+    export_image, export_moment, fill_from_diff, first_difference, force_diff, image_stream_len, import_diff,
+    merge_diffs, read_diff, replay_diff,
 };
 pub use temporary::{is_temporary, remove_abandoned_snapshots};
 pub use together::create_snapshots;

@@ -1,14 +1,15 @@
 //! Where RBD clients may put images besides a pool's default namespace: other namespaces, and data pools.
 
-use super::call::{Links, entries, run};
+use super::call::{Links, call, run};
 use super::catalog::directory;
 use super::clones::{ImageRef, ref_of};
-use super::names::{NAMESPACES, POOL_INFO};
+use super::groups::entries_below;
+use super::names::{DIRECTORY, NAMESPACES, POOL_INFO};
 use super::{ImageError, OBJECTS_AT_A_TIME, header_of, trash};
 use crate::io::{ObjectIo, OpError};
-use bytes::Bytes;
 use cairn_types::{PoolId, SnapId};
-use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput};
+use cairn_wire::ErrorCode;
+use cairn_wire::op::{OpKind, OpOutput};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,20 +24,26 @@ pub fn place<I: ObjectIo>(io: &I, pool: PoolId, namespace: &str) -> Result<I, Op
 /// # Errors
 /// If their list cannot be read.
 pub async fn namespaces<I: ObjectIo>(io: &I) -> Result<Vec<I>, OpError> {
-    let (mut all, mut after) = (vec![io.in_namespace("")?], Bytes::new());
-    loop {
-        let page = OpKind::OmapGetVals { after, prefix: NAME_PREFIX.into(), max: OMAP_ENTRIES_MAX };
-        let answer = match run(&all[0], NAMESPACES, vec![page.into()]).await {
-            Err(error) if error.is_not_found() => return Ok(all),
-            answer => answer?,
-        };
-        let page = entries(&answer, 0).map_err(|_| OpError::BadAnswer { object: NAMESPACES.into() })?;
-        let Some((last, _)) = page.last() else { return Ok(all) };
-        after = last.clone();
-        for name in page.iter().filter_map(|(key, _)| key.strip_prefix(NAME_PREFIX.as_bytes())) {
-            all.push(io.in_namespace(&String::from_utf8_lossy(name))?);
+    let default = io.in_namespace("")?;
+    let names = entries_below(&default, NAMESPACES, NAME_PREFIX).await?;
+    [Ok(default)].into_iter().chain(names.iter().map(|(name, _)| io.in_namespace(name))).collect()
+}
+
+/// Creates a namespace as `rbd namespace create` does, unless it exists. Returns a handle for it.
+///
+/// # Errors
+/// If the name is invalid, or an operation fails.
+pub async fn add_namespace<I: ObjectIo>(io: &I, name: &str) -> Result<I, OpError> {
+    let inside = io.in_namespace(name)?;
+    if !name.is_empty() {
+        run(&inside, DIRECTORY, vec![call("rbd", "dir_state_set", |out| _ = out.u8(0))]).await?;
+        let add = call("rbd", "namespace_add", |out| _ = out.string(name));
+        match run(&io.in_namespace("")?, NAMESPACES, vec![add]).await {
+            Err(error) if error.code() != Some(ErrorCode::EXIST) => return Err(error),
+            _ => {}
         }
     }
+    Ok(inside)
 }
 
 /// Returns the images of other pools whose data is in this one.

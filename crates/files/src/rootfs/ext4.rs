@@ -28,7 +28,7 @@ fn run(name: &str, options: &[&str], disk: &File, staged: &[File], input: Stdio)
         sandbox.allow_open_file(disk, Access::Write)?;
         staged.iter().try_for_each(|file| sandbox.allow_open_file(file, Access::Read))?;
         sandbox.command().args(options).arg(path_of(disk));
-        sandbox.command().stdin(input).stdout(Stdio::null()).stderr(Stdio::piped());
+        sandbox.command().stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
         sandbox.spawn()?.wait_with_output()
     };
     run().with_context(|| format!("cannot run {name}"))
@@ -58,17 +58,42 @@ pub fn create(dir: &Path, size: u64, more: &[&str]) -> anyhow::Result<File> {
 
 /// Runs commands of debugfs, which may read the files `staged`.
 pub fn edit(dir: &Path, disk: &File, commands: &[u8], staged: &[File]) -> anyhow::Result<()> {
+    debugfs(dir, &["-w", "-f", "-"], disk, commands, staged).map(drop)
+}
+
+/// Returns what commands of debugfs print.
+pub fn query(dir: &Path, disk: &File, commands: &str) -> anyhow::Result<Vec<u8>> {
+    debugfs(dir, &["-f", "-"], disk, commands.as_bytes(), &[])
+}
+
+fn debugfs(
+    dir: &Path,
+    options: &[&str],
+    disk: &File,
+    commands: &[u8],
+    staged: &[File],
+) -> anyhow::Result<Vec<u8>> {
     let mut input = temporary(dir)?;
     input.write_all(commands)?;
     input.rewind()?;
-    let ended = run("debugfs", &["-w", "-f", "-"], disk, staged, input.into())?;
+    let ended = run("debugfs", options, disk, staged, input.into())?;
     // It prints its version, and exits with 0 after most errors.
     match String::from_utf8_lossy(&ended.stderr).lines().find(|line| !line.starts_with("debugfs 1.")) {
         Some(error) if error.contains("Could not allocate") => bail!("{}", super::TOO_SMALL),
         Some(error) => bail!("debugfs has failed: {}", error.trim().escape_debug()),
         None if !ended.status.success() => bail!("debugfs has failed: {}", ended.status),
-        None => Ok(()),
+        None => Ok(ended.stdout),
     }
+}
+
+/// Replays the journal, and repairs what is safe to.
+pub fn recover(disk: &File) -> anyhow::Result<()> {
+    let status = run("e2fsck", &["-p"], disk, &[], Stdio::null())?.status;
+    ensure!(
+        status.code().is_some_and(|code| code <= 2),
+        "e2fsck rejects its file system ({status}); run `pct fsck` first"
+    );
+    Ok(())
 }
 
 pub fn check(disk: &File) -> anyhow::Result<()> {

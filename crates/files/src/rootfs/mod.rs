@@ -3,6 +3,7 @@
 //! No name in the archive reaches this machine's file systems.
 
 pub mod ext4;
+pub mod owners;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -3,19 +3,22 @@
 use super::source::Body;
 use super::state::checked_len;
 use super::vma::Vma;
-use super::{Disk, DiskKind, DiskSource, State, manifest, vma_copy};
+use super::{Disk, DiskKind, DiskSource, IdRange, State, manifest, vma_copy};
 use crate::archive::Members;
-use crate::data::{Data, Meter};
+use crate::channel::{Chunks, read_image};
+use crate::data::{Data, Meter, metered, start_of};
 use crate::format::ends_with;
 use crate::import::on_thread;
-use crate::rootfs::Role;
+use crate::rootfs::{Role, owners};
 use crate::spool::Spool;
 use crate::unpack::{Place, Treatment, Unpacker};
+use crate::writers::Written;
 use crate::{Import, OnProgress, Origin};
 use anyhow::{Context, ensure};
 use cairn_client::Pool;
 use cairn_client::image::{CreateOptions, Image};
 use std::collections::BTreeMap;
+use std::io::{Read, Seek};
 use std::sync::Arc;
 
 /// Disks that are ready to be copied. Dropping it, or one of its futures, frees its temporary files.
@@ -25,11 +28,16 @@ pub struct Contents {
     pub(super) imports: BTreeMap<String, Import>,
     pub(super) vma: Option<Vma>,
     pub(super) state: State,
+    id_map: Vec<IdRange>,
+    is_plan: bool,
+    /// For a plan: why files could not be checked now.
+    pub notes: Vec<String>,
 }
 
 impl Contents {
-    pub(super) fn new(origin: Origin, disks: Vec<Disk>) -> Contents {
-        Contents { origin, disks, imports: BTreeMap::new(), vma: None, state: State::default() }
+    pub(super) fn new(origin: Origin, disks: Vec<Disk>, id_map: Vec<IdRange>, is_plan: bool) -> Contents {
+        let (imports, state, notes) = (BTreeMap::new(), State::default(), Vec::new());
+        Contents { origin, disks, imports, vma: None, state, id_map, is_plan, notes }
     }
 
     pub(super) async fn load(
@@ -61,6 +69,7 @@ impl Contents {
                 (Place::Archive(members.into(), path.into()), Some(text))
             }
         };
+        let is_ovf = description.is_some();
         if let Some(text) = description {
             let needed: Vec<String> = self.disks.iter().map(|disk| file_name(disk).into()).collect();
             let (place, own, wanted) = (place.clone(), meter.clone(), Arc::downgrade(&wanted));
@@ -68,9 +77,11 @@ impl Contents {
                 .await?;
         }
         for disk in self.disks.clone() {
-            self.load_file(&disk, &place, on_progress)
-                .await
-                .with_context(|| format!("cannot take {} from {:?}", disk.key, file_name(&disk)))?;
+            let loaded = self.load_file(&disk, &place, is_ovf, on_progress).await;
+            match loaded.with_context(|| format!("cannot take {} from {:?}", disk.key, file_name(&disk))) {
+                Err(error) if self.is_plan && error.is::<Written>() => self.notes.push(format!("{error:#}")),
+                loaded => loaded?,
+            }
         }
         Ok(())
     }
@@ -79,9 +90,16 @@ impl Contents {
         &mut self,
         disk: &Disk,
         place: &Place,
+        is_ovf: bool,
         on_progress: OnProgress<'_>,
     ) -> anyhow::Result<()> {
         let (name, raw) = (file_name(disk), matches!(disk.source, DiskSource::File { is_raw: true, .. }));
+        if !self.id_map.is_empty() {
+            let mut file = place.open_disk(name)?;
+            let (start, len) = (start_of(&file, 0)?, file.metadata()?.len());
+            file.rewind()?;
+            return self.load_volume(&disk.key, &start, file, len, on_progress).await;
+        }
         let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
         let unpacker = Unpacker {
             spool: Spool::new(&wanted),
@@ -109,7 +127,43 @@ impl Contents {
             let size = disk.size.unwrap_or(len.next_multiple_of(512));
             ensure!(len >= size, "it is truncated or damaged: it has {len} of {size} bytes; copy it again");
         }
-        self.imports.insert(disk.key.clone(), import.sized(None));
+        // An OVF may promise more room than its file has.
+        self.imports.insert(
+            disk.key.clone(),
+            import.sized(disk.size.filter(|size| is_ovf && *size > len && disk.kind == DiskKind::Disk)),
+        );
+        Ok(())
+    }
+
+    /// Takes the volume of an unprivileged container from a pool. It is copied, since its owners have to change.
+    pub async fn add_volume(
+        &mut self,
+        disk: &Disk,
+        image: Image<Pool>,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
+        let (start, len) = (read_image(&image, 0, owners::START_LEN).await?, image.size());
+        self.disks.push(disk.clone());
+        self.load_volume(&disk.key, &start, Chunks::of_image(image), len, on_progress).await
+    }
+
+    async fn load_volume(
+        &mut self,
+        key: &str,
+        start: &[u8],
+        volume: impl Read + Send + 'static,
+        len: u64,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
+        owners::check(start)?;
+        if !self.is_plan {
+            let (wanted, meter, map) = (Arc::new(()), Meter::default(), self.id_map.clone());
+            let (spool, mut volume) =
+                (Spool::new(&wanted), metered(volume, "mapping owners", Some(len), &meter));
+            let disk =
+                on_thread(move || owners::mapped(&mut volume, len, &map, spool), &meter, on_progress).await?;
+            self.imports.insert(key.to_owned(), Import::of_disk(disk)?.sized(None));
+        }
         Ok(())
     }
 

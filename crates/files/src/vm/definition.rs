@@ -43,7 +43,7 @@ pub struct Definition {
     pub disks: Vec<Disk>,
     /// In the order of their slots.
     pub nics: Vec<Nic>,
-    /// Addresses of name servers.
+    /// Addresses of name servers. Without any, Proxmox gives it those of its host.
     pub dns: Vec<IpAddr>,
     /// Domains in which short names are looked up.
     pub search_domains: Vec<String>,
@@ -51,6 +51,8 @@ pub struct Definition {
     pub user: Option<String>,
     /// Lines of `authorized_keys`.
     pub ssh_keys: Vec<String>,
+    /// How the owners on a container's volume differ from those inside it. Empty if they do not.
+    pub id_map: Vec<IdRange>,
     /// A phrase for each thing that has an effect and no field here, such as `PCI passthrough (hostpci0)`.
     pub left_out: Vec<String>,
 }
@@ -59,6 +61,30 @@ impl Definition {
     pub(super) fn leave_out(&mut self, what: impl Into<String>) {
         self.left_out.push(what.into());
     }
+}
+
+/// User or group ids of an unprivileged container.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct IdRange {
+    /// Whether they are those of groups.
+    pub is_group: bool,
+    /// The first one as the container sees it.
+    pub inside: u32,
+    /// The same on its volume.
+    pub outside: u32,
+    /// Their number.
+    pub count: u32,
+}
+
+/// How a card gets an address from its network.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dynamic {
+    /// By DHCP for IPv4.
+    Dhcp4,
+    /// By DHCPv6.
+    Dhcp6,
+    /// From the advertisements of routers.
+    Slaac,
 }
 
 /// A family of operating systems.
@@ -110,11 +136,18 @@ pub struct Disk {
     pub serial: Option<String>,
     /// Where its data are.
     pub source: DiskSource,
+    /// Its storage and its name in Proxmox, also if a file of that name comes with the definition.
+    pub volume: Option<(String, String)>,
 }
 
 impl Disk {
     pub(super) fn new(key: &str, kind: DiskKind, source: DiskSource) -> Disk {
-        Disk { key: key.into(), kind, bus: None, size: None, serial: None, source }
+        let volume = if let DiskSource::Volume { storage, name } = &source {
+            Some((storage.clone(), name.clone()))
+        } else {
+            None
+        };
+        Disk { key: key.into(), kind, bus: None, size: None, serial: None, source, volume }
     }
 
     /// Whether its data come with the definition.
@@ -210,6 +243,8 @@ pub struct Nic {
     pub is_disconnected: bool,
     /// Static addresses with the lengths of their prefixes, IPv4 first.
     pub addresses: Vec<(IpAddr, u8)>,
+    /// The other ways in which it gets addresses.
+    pub dynamic: Vec<Dynamic>,
     /// Default gateways, IPv4 first.
     pub gateways: Vec<IpAddr>,
 }

@@ -11,6 +11,8 @@ use bytes::Buf;
 pub fn vm_definition(bytes: &[u8]) {
     read(bytes.to_vec());
     let _ = manifest::parse(bytes);
+    crate::efi::read_any(bytes);
+    crate::rootfs::owners::read_any(bytes);
     for kind in [DiskKind::EfiVariables, DiskKind::TpmState] {
         let _ = State::default().set(kind, bytes);
     }

@@ -34,6 +34,20 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("virtualport", "settings of switch ports"),
 ];
 
+/// What is read, or changes nothing that a guest depends on. [`Element::unknown`] has the syntax.
+const KNOWN: &str = "name uuid hwuuid genid title description metadata/* memory currentMemory vcpu@placement,current resource/* \
+    os@firmware os/type os/loader os/nvram/* os/boot os/bootmenu os/firmware/* os/smbios features features/acpi features/apic \
+    features/pae features/vmport features/smm features/hyperv/* cpu cpu/model cpu/vendor cpu/feature clock@offset clock/timer \
+    on_poweroff on_reboot on_crash pm/* seclabel/* iothreads devices devices/emulator devices/controller/* devices/input/* \
+    devices/memballoon/* devices/rng/* devices/panic/* devices/audio/* devices/video/* devices/console/* devices/serial/* \
+    devices/channel/* devices/graphics/* devices/tpm/* devices/disk@type,device,snapshot,model \
+    devices/disk/driver@name,type,cache,io,discard,detect_zeroes,iothread,queues,error_policy devices/disk/source/* \
+    devices/disk/auth/* devices/disk/backingStore/* devices/disk/target@dev,bus,tray,rotation_rate devices/disk/address \
+    devices/disk/alias devices/disk/boot devices/disk/serial devices/disk/readonly devices/interface@type \
+    devices/interface/mac devices/interface/source devices/interface/model devices/interface/mtu devices/interface/link \
+    devices/interface/vlan/* devices/interface/address devices/interface/alias devices/interface/target \
+    devices/interface/boot devices/interface/driver/* devices/interface/rom";
+
 pub fn parse(text: &str) -> anyhow::Result<Definition> {
     let document = xml::parse(text, "domain")?;
     let domain = Element::root(&document);
@@ -89,6 +103,22 @@ pub fn parse(text: &str) -> anyhow::Result<Definition> {
     for (_, what) in LEFT_OUT.iter().filter(|(name, _)| domain.first(name).exists()) {
         vm.leave_out(*what);
     }
+    let is_own = |device: Element<'_>| {
+        device.has("type", "pty") || device.child("target").has("name", "org.qemu.guest_agent.0")
+    };
+    for device in devices
+        .children()
+        .filter(|device| ["serial", "console", "channel"].contains(&device.name()) && !is_own(*device))
+    {
+        vm.leave_out(format!("{} of type {}", device.name(), device.get("type").unwrap_or_default()));
+    }
+    vm.left_out.extend(
+        devices
+            .find("graphics", "type", "spice")
+            .exists()
+            .then(|| "SPICE, in place of which it has VNC".into()),
+    );
+    vm.left_out.extend(domain.unknown(KNOWN, &LEFT_OUT.iter().map(|(name, _)| *name).collect::<Vec<_>>()));
     Ok(vm)
 }
 

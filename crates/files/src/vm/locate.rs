@@ -25,8 +25,7 @@ pub fn in_directory(vm: &mut Definition, syntax: Syntax, place: &Place) {
             let moved = (syntax != Syntax::Ovf && is_absolute(name)).then(|| base_name(name));
             plain_name(name).or(moved).filter(|name| exists(name)).map(|name| (name.to_owned(), *is_raw))
         }
-        // The volume of a container would lack the mark that keeps its identity.
-        DiskSource::Volume { name, .. } if !vm.is_container => {
+        DiskSource::Volume { name, .. } => {
             let name = ["", ".raw", ".qcow2"]
                 .into_iter()
                 .map(|end| format!("{name}{end}"))
@@ -84,6 +83,8 @@ pub fn in_container_backup(vm: &mut Definition) -> anyhow::Result<()> {
     let is_root = matches!(&vm.disks[..], [only] if only.kind == DiskKind::Disk);
     ensure!(vm.is_container && is_root, "its pct.conf must have one disk, rootfs");
     vm.disks[0].source = DiskSource::Member(".".into());
+    // vzdump stores the owners as the container sees them.
+    vm.id_map.clear();
     vm.leave_out("POSIX ACLs and device files, if it has any");
     Ok(())
 }

@@ -26,7 +26,9 @@ mod vmx;
 mod xml;
 
 pub use contents::Contents;
-pub use definition::{Bus, Chipset, Definition, Disk, DiskKind, DiskSource, Firmware, Network, Nic, Os};
+pub use definition::{
+    Bus, Chipset, Definition, Disk, DiskKind, DiskSource, Dynamic, Firmware, IdRange, Network, Nic, Os,
+};
 pub use source::Source;
 pub use state::State;
 pub(crate) use syntax::Syntax;

@@ -8,6 +8,15 @@ use anyhow::{Context, bail, ensure};
 
 const ITEMS_MAX: usize = 512;
 
+/// What is read, or changes nothing that a guest depends on. [`Element::unknown`] has the syntax.
+const KNOWN: &str = "References/* DiskSection/* NetworkSection/* DeploymentOptionSection/* Strings/* VirtualSystem \
+    VirtualSystem/Info VirtualSystem/Name VirtualSystem/OperatingSystemSection/* VirtualSystem/AnnotationSection/* \
+    VirtualSystem/ProductSection/* VirtualSystem/EulaSection/* VirtualSystem/BootOrderSection/* VirtualSystem/Machine/* \
+    VirtualSystem/VirtualHardwareSection VirtualSystem/VirtualHardwareSection/Info VirtualSystem/VirtualHardwareSection/System/* \
+    VirtualSystem/VirtualHardwareSection/Config VirtualSystem/VirtualHardwareSection/ExtraConfig";
+const KNOWN_IN_ITEMS: &str = "Address AddressOnParent AllocationUnits AutomaticAllocation Caption Connection Description \
+    ElementName HostResource InstanceID InstanceId Parent ResourceSubType ResourceType VirtualQuantity VirtualQuantityUnits Config";
+
 // The resource types of CIM.
 const PROCESSOR: u32 = 3;
 const MEMORY: u32 = 4;
@@ -63,12 +72,16 @@ pub fn parse(text: &str) -> anyhow::Result<Definition> {
         .children()
         .filter_map(|config| Some((config.get("key")?.to_ascii_lowercase(), config.get("value")?.into())));
     let version = hardware.first("VirtualSystemType").text().and_then(|name| numbered(name).1);
-    Settings(settings.collect()).apply_platform(&mut vm, version.unwrap_or(0))?;
+    let settings = Settings::new(settings.collect());
+    settings.apply_platform(&mut vm, version.unwrap_or(0))?;
+    settings.leave_out_others(&mut vm, &[]);
+    vm.left_out.extend(envelope.unknown(KNOWN, &["Item", "StorageItem", "EthernetPortItem"]));
 
     let items = items(envelope, hardware)?;
     let mut drives = Vec::new();
     for &item in &items {
         let (quantity, subtype) = (item.get("VirtualQuantity").unwrap_or("0"), item.subtype());
+        vm.left_out.extend(item.0.unknown(KNOWN_IN_ITEMS, &[]));
         match item.number("ResourceType").context("an <Item> has no valid <ResourceType>")? {
             PROCESSOR => vm.cpus = number(quantity).context("invalid count of CPUs")?,
             MEMORY => {

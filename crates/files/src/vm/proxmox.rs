@@ -1,7 +1,9 @@
 //! Proxmox's configurations of VMs and containers: the files, or the output of `qm config` and `pct config`.
 
 use super::values::{self, base_name, is_true, number, numbered, percent_decoded};
-use super::{Bus, Chipset, Definition, Disk, DiskKind, DiskSource, Firmware, Network, Nic, Os};
+use super::{
+    Bus, Chipset, Definition, Disk, DiskKind, DiskSource, Dynamic, Firmware, IdRange, Network, Nic, Os,
+};
 use crate::format::ends_with;
 use anyhow::{Context, bail, ensure};
 use std::collections::BTreeMap;
@@ -32,6 +34,12 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("virtiofs", "shared directory"),
     ("vmstate", "memory of the hibernated VM"),
 ];
+
+/// Options that are read, or that change nothing for a guest on cairn's storage.
+const DISK_OPTIONS: &str = "file volume size media serial format efitype pre-enrolled-keys ms-cert version backup replicate \
+    aio cache discard detect_zeroes iothread queues ssd shared rerror werror";
+const NIC_OPTIONS: &str =
+    "model macaddr hwaddr bridge tag mtu link_down firewall rate trunks queues type name ip ip6 gw gw6";
 
 /// A value such as `local:vm-1-disk-0,size=4G`.
 #[derive(Clone, Copy, Default)]
@@ -109,6 +117,12 @@ impl<'a> Parser<'a> {
                 };
                 match line.split_once([':', '=']).map(|(key, value)| (key.trim(), value.trim())) {
                     Some((_, "")) => {}
+                    // The only key that matters and is repeated.
+                    Some(("lxc.idmap" | "lxc.id_map", range)) => {
+                        self.vm.id_map.push(
+                            id_range(range).with_context(|| format!("invalid lxc.idmap in line {at}"))?,
+                        );
+                    }
                     Some((key, value)) if is_key(key) => _ = self.settings.insert(key, Options(value)),
                     // A prompt that was copied from the terminal with the output.
                     Some((user, rest)) if user.contains('@') && rest.contains(['#', '$']) => {}
@@ -128,6 +142,11 @@ impl<'a> Parser<'a> {
             os if os.starts_with('w') => Os::Windows,
             _ => Os::Other,
         };
+        if self.vm.id_map.is_empty() && is_true(self.setting("unprivileged").0) {
+            self.vm.id_map = [false, true]
+                .map(|is_group| IdRange { is_group, inside: 0, outside: 100_000, count: 65_536 })
+                .into();
+        }
         if self.vm.is_container && !self.settings.contains_key("cores") {
             self.vm.leave_out("use of all CPUs of the host");
         }
@@ -145,6 +164,7 @@ impl<'a> Parser<'a> {
             "cores" | "sockets" => vm.cpus = vm.cpus.saturating_mul(number(value)?),
             "vcpus" => vm.cpus = number(value)?,
             "memory" => {
+                vm.leave_out_options(key, options, "current");
                 // This also catches `4,096`.
                 vm.memory = values::bytes(options.main("current").unwrap_or(value), 1 << 20)?;
                 ensure!(
@@ -153,10 +173,12 @@ impl<'a> Parser<'a> {
                 );
             }
             "cpu" => {
+                vm.leave_out_options(key, options, "cputype flags");
                 vm.cpu_model = options.main("cputype").map(Into::into);
                 vm.left_out.extend(options.get("flags").map(|flags| format!("CPU flags ({flags})")));
             }
             "machine" => {
+                vm.leave_out_options(key, options, "type viommu");
                 let machine = options.main("type").unwrap_or_default();
                 vm.chipset = if machine.contains("q35") { Chipset::Q35 } else { Chipset::I440fx };
                 vm.left_out.extend(machine.contains('.').then(|| format!("machine version ({machine})")));
@@ -171,8 +193,12 @@ impl<'a> Parser<'a> {
                 }
             }
             "vmgenid" if value.len() > 1 => vm.vmgenid = Some(values::uuid(value)?),
-            "agent" => vm.has_agent = options.main("enabled").is_some_and(is_true),
+            "agent" => {
+                vm.leave_out_options(key, options, "enabled fstrim_cloned_disks");
+                vm.has_agent = options.main("enabled").is_some_and(is_true);
+            }
             "startup" => {
+                vm.leave_out_options(key, options, "order up down");
                 vm.start_order = options.main("order").map(number).transpose()?;
                 vm.start_delay = options.get("up").map(number).transpose()?;
                 vm.left_out.extend(options.get("down").map(|_| "shutdown timeout".into()));
@@ -207,13 +233,13 @@ impl<'a> Parser<'a> {
             "serial" if value == "socket" => {}
             "vga" if value == "std" || value.starts_with("serial") => {}
             // These are read with other keys.
-            "boot" | "bootdisk" | "ipconfig" | "onboot" | "ostype" | "scsihw" => {}
+            "boot" | "bootdisk" | "onboot" | "ostype" | "scsihw" | "unprivileged" => {}
+            "ipconfig" => vm.leave_out_options(key, options, "ip ip6 gw gw6"),
             // These have their default, or matter only to Proxmox.
             "acpi" | "citype" | "ciupgrade" | "cmode" | "console" | "digest" | "features" | "hotplug"
-            | "kvm" | "localtime" | "lock" | "meta" | "reboot" | "tablet" | "tty" | "unprivileged"
-            | "vmgenid" => {}
-            _ if value == "0" => {}
+            | "kvm" | "localtime" | "lock" | "meta" | "reboot" | "tablet" | "tty" | "vmgenid" => {}
             stem => match LEFT_OUT.iter().find(|known| known.0 == stem) {
+                Some(_) if value == "0" => {}
                 Some((_, what)) => vm.leave_out(format!("{what} ({key})")),
                 None => vm.leave_out(format!("setting {key}")),
             },
@@ -270,7 +296,9 @@ impl<'a> Parser<'a> {
                 Some("bps" | "mbps" | "iops") => "I/O limits",
                 Some("wwn") => "WWN",
                 Some("ro" | "snapshot") if is_true(value) => "write protection",
-                _ => continue,
+                Some("ro" | "snapshot" | "") => continue,
+                _ if DISK_OPTIONS.split(' ').any(|known| known == option) => continue,
+                _ => &format!("option {option}"),
             };
             vm.leave_out(format!("{what} of {key}"));
         }
@@ -288,8 +316,22 @@ impl<'a> Parser<'a> {
         };
         let addresses = ["ip", "ip6"].into_iter().filter_map(|key| ip.get(key));
         let addresses = addresses.filter(|text| !["dhcp", "auto", "manual"].contains(text));
+        let ways = [
+            ("ip", "dhcp", Dynamic::Dhcp4),
+            ("ip6", "dhcp", Dynamic::Dhcp6),
+            ("ip6", "auto", Dynamic::Slaac),
+        ];
+        self.vm.leave_out_options(key, options, &format!("{NIC_OPTIONS} {}", pair.unwrap_or_default().0));
+        if let Some(name) = options.get("name").filter(|name| *name != format!("eth{}", self.vm.nics.len())) {
+            self.vm.leave_out(format!("the name {name} of {key}"));
+        }
         self.vm.nics.push(Nic {
             key: key.into(),
+            dynamic: ways
+                .into_iter()
+                .filter(|(key, word, _)| ip.get(key) == Some(word))
+                .map(|(.., way)| way)
+                .collect(),
             mac: values::mac(pair.map(|pair| pair.1).or(options.get("macaddr")).or(options.get("hwaddr")))?,
             model: model.context("it names no model")?.into(),
             network: options.get("bridge").map_or(Network::Nat, |name| Network::Bridge(name.into())),
@@ -328,6 +370,30 @@ impl<'a> Parser<'a> {
             (place.unwrap_or(usize::MAX), disk.kind)
         });
     }
+}
+
+impl Definition {
+    /// Lists the options of a setting that are not among the `known` words.
+    fn leave_out_options(&mut self, key: &str, options: Options<'_>, known: &str) {
+        for (option, _) in options.pairs().filter(|(option, _)| !option.is_empty()) {
+            if known.split(' ').all(|known| known != option) {
+                self.leave_out(format!("option {option} of {key}"));
+            }
+        }
+    }
+}
+
+/// Reads a text such as `u 0 100000 65536`.
+fn id_range(text: &str) -> anyhow::Result<IdRange> {
+    let [kind @ ("u" | "g"), inside, outside, count] = text.split_whitespace().collect::<Vec<_>>()[..] else {
+        bail!("it must be such as `u 0 100000 65536`")
+    };
+    Ok(IdRange {
+        is_group: kind == "g",
+        inside: number(inside)?,
+        outside: number(outside)?,
+        count: number(count)?,
+    })
 }
 
 /// Reads a size such as `32G` or `4.5G`. That of a container without a quota is 0.

@@ -51,9 +51,18 @@ impl Source {
     /// Checks the disks that are carried, and learns their sizes. An OVA or a container is unpacked to
     /// temporary files. A VMA archive is checked only while it is copied.
     pub async fn prepare(self, on_progress: OnProgress<'_>) -> anyhow::Result<Contents> {
-        let Source { definition: Definition { mut disks, .. }, origin, body, meter } = self;
+        self.load(false, on_progress).await
+    }
+
+    /// Makes the same checks for a plan, after which nothing can be copied. Files that are in use only get a note.
+    pub async fn inspect(self, on_progress: OnProgress<'_>) -> anyhow::Result<Contents> {
+        self.load(true, on_progress).await
+    }
+
+    async fn load(self, is_plan: bool, on_progress: OnProgress<'_>) -> anyhow::Result<Contents> {
+        let Source { definition: Definition { mut disks, id_map, .. }, origin, body, meter } = self;
         disks.retain(|disk| disk.is_carried());
-        let mut contents = Contents::new(origin.clone(), disks);
+        let mut contents = Contents::new(origin.clone(), disks, id_map, is_plan);
         contents.load(body, &meter, on_progress).await.with_context(|| format!("cannot import {origin}"))?;
         Ok(contents)
     }

@@ -2,7 +2,7 @@
 
 use super::values::numbered;
 use super::{Definition, libvirt, ovf, proxmox, vmx};
-use crate::text::{declared_encoding, decode_as};
+use crate::text::{declared_encoding, decode_as, unix_lines};
 use anyhow::{Context, ensure};
 use std::collections::BTreeSet;
 
@@ -71,7 +71,14 @@ fn printable(text: &str) -> String {
 
 /// Reads a definition. Its files still have the paths that it gives them.
 pub fn parse(bytes: &[u8]) -> anyhow::Result<(Syntax, Definition)> {
-    let text = printable(&decode(bytes).context(UNREADABLE)?);
+    let text = match decode(bytes) {
+        Ok(text) => printable(&text),
+        // Its reader knows whether the damaged line matters.
+        Err(error) => Some(printable(&unix_lines(&declared_encoding(bytes).decode(bytes).0)))
+            .filter(|text| Syntax::of(&text.to_ascii_lowercase()) == Some(Syntax::Vmx))
+            .filter(|_| bytes.len() as u64 <= TEXT_LEN_MAX && !bytes.contains(&0))
+            .ok_or(error.context(UNREADABLE))?,
+    };
     let syntax = Syntax::of(&text.to_ascii_lowercase()).context(UNKNOWN)?;
     let mut vm = match syntax {
         Syntax::Proxmox => proxmox::parse(&text),

@@ -5,6 +5,13 @@ use super::vmx::add_new_tpm;
 use super::xml::Element;
 use super::{Chipset, Definition, Firmware, Os};
 
+/// What is read, is in the OVF itself, or concerns only VirtualBox. [`Element::unknown`] has the syntax.
+const KNOWN: &str = "Description ExtraData/* MediaRegistry/* StorageControllers/* Groups/* Hardware Hardware/CPU/* Hardware/Memory \
+    Hardware/Firmware/* Hardware/BIOS/* Hardware/Chipset Hardware/Boot/* Hardware/Display/* Hardware/HID Hardware/HPET \
+    Hardware/Paravirt Hardware/Network/* Hardware/RTC Hardware/GuestProperties/* Hardware/StorageControllers/* Hardware/USB/* \
+    Hardware/TrustedPlatformModule Hardware/AudioAdapter Hardware/Clipboard Hardware/DragAndDrop Hardware/RemoteDisplay/* \
+    Hardware/VideoCapture/* Hardware/Recording/* Hardware/IO/*";
+
 pub fn apply(vm: &mut Definition, machine: Element<'_>) -> anyhow::Result<()> {
     let hardware = machine.child("Hardware");
     if vm.firmware == Firmware::Bios
@@ -23,6 +30,13 @@ pub fn apply(vm: &mut Definition, machine: Element<'_>) -> anyhow::Result<()> {
     }
     if hardware.first("TrustedPlatformModule").has("type", "v2_0") {
         add_new_tpm(vm);
+    }
+    vm.left_out.extend(machine.unknown(KNOWN, &[]));
+    if hardware.first("Forwarding").exists() {
+        vm.leave_out("forwarded ports");
+    }
+    if hardware.child("RTC").has("localOrUTC", "UTC") == (vm.os == Os::Windows) {
+        vm.leave_out("time zone of the clock");
     }
     let adapters = hardware.child("Network").children().filter(|adapter| adapter.has("enabled", "true"));
     for (nic, adapter) in vm.nics.iter_mut().zip(adapters) {

@@ -2,34 +2,104 @@
 
 use super::values::{self, is_true, number, numbered, percent_decoded, swap_fields};
 use super::{Bus, Chipset, Definition, Disk, DiskKind, DiskSource, Firmware, Network, Nic, Os};
-use anyhow::{Context, ensure};
-use std::collections::BTreeMap;
+use anyhow::{Context, bail, ensure};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Beginnings of keys, without their numbers, that describe the host, VMware's own devices and tools, or a past run.
+const INERT: &str = ".encoding config.version virtualhw. nvram extendedconfigfile filesearchpath pcibridge. vmci. hpet. svga. mks. \
+    monitor.phys_bits_used vmotion. migrate. tools. toolscripts. toolsinstallmanager. guestinfo.detailed. guestinfo.vmtools. \
+    guestinfo.appinfo guestinfo.driver. guestos.detailed. guestosaltname uuid. vc.uuid viv. cleanshutdown softpoweroff powertype. \
+    poweropinfo. sched.swap. sched.cpu.units numa.autosize. vm.createdate vm.lastpowerrequest vm.genid vmxstats. usb ehci gui. \
+    unity. isolation. hgfs. log. ctkenabled remotedisplay.maxconnections replay. checkpoint. flags. firmware bios.bootdelay \
+    uefi.secureboot. bootoptions.efisecurebootenabled acpi.smbiosversion. cpuid.corespersocket.cookie vmware.tools.";
+/// The same for the ends of the keys of devices.
+const INERT_OF_DEVICES: &str = "pcislotnumber saswwid redo generatedaddress generatedaddressoffset linkstatepropagation.enable \
+    wakeonpcktrcv uptcompatibility autodetect clientdevice ctkenabled virtualdev allowguestconnectioncontrol startconnected \
+    address vnet displayname dvs.switchid dvs.portid dvs.portgroupid dvs.connectionid externalid";
 
 /// Values by their keys in lower case. An OVF of VMware has some of them, too.
-pub struct Settings(pub BTreeMap<String, String>);
+#[derive(Default)]
+pub struct Settings {
+    values: BTreeMap<String, String>,
+    /// The numbers of the lines that cannot be read, by their keys.
+    damaged: BTreeMap<String, usize>,
+    /// The keys that were asked for.
+    used: RefCell<BTreeSet<String>>,
+}
 
 impl Settings {
+    pub fn new(values: BTreeMap<String, String>) -> Settings {
+        Settings { values, ..Settings::default() }
+    }
+
     fn parse(text: &str) -> anyhow::Result<Settings> {
-        let mut settings = BTreeMap::new();
+        let (mut settings, last) = (Settings::default(), text.split('\n').count());
         for (line, at) in text
             .lines()
             .map(str::trim)
             .zip(1..)
             .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
         {
-            let invalid = || format!("line {at} is truncated, or not a setting such as `memSize = \"2048\"`");
-            let (key, value) = line.split_once('=').with_context(invalid)?;
-            let value = match value.trim().strip_prefix(['"', '“']) {
-                Some(rest) => rest.split_once('"').or(rest.split_once('”')).with_context(invalid)?.0,
-                None => value.split('#').next().unwrap_or_default(),
-            };
-            settings.insert(key.trim().to_ascii_lowercase(), unescape(value.trim()));
+            let (key, value) =
+                line.split_once('=').map_or((line, None), |(key, value)| (key, Some(value.trim())));
+            let value = value.and_then(|value| match value.strip_prefix(['"', '“']) {
+                Some(rest) => Some(rest.split_once('"').or(rest.split_once('”'))?.0),
+                None => value.split('#').next(),
+            });
+            ensure!(
+                value.is_some() || at < last,
+                "line {at} is truncated, or not a setting such as `memSize = \"2048\"`"
+            );
+            let key = key.split_whitespace().next().unwrap_or_default().to_ascii_lowercase();
+            match value.filter(|value| !value.contains(char::REPLACEMENT_CHARACTER)) {
+                Some(value) => drop(settings.values.insert(key, unescape(value.trim()))),
+                None => drop(settings.damaged.insert(key, at)),
+            }
         }
-        Ok(Settings(settings))
+        Ok(settings)
     }
 
     fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str).filter(|value| !value.is_empty())
+        self.used.borrow_mut().insert(key.to_owned());
+        self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// Fails if a line that was asked for is damaged.
+    fn check(&self) -> anyhow::Result<()> {
+        let used = self.used.borrow();
+        match self.damaged.iter().find(|(key, _)| used.contains(*key) || key.ends_with(".present")) {
+            Some((key, at)) => bail!(
+                "line {at} ({key}) lacks a quote, or is not valid in the encoding that the file declares; correct it, or save the file as UTF-8"
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// Lists the settings that were not asked for, unless they have no effect. `told` has devices that are listed already.
+    pub fn leave_out_others(&self, vm: &mut Definition, told: &[&str]) {
+        let values = self.values.iter().map(|(key, value)| (key, value.as_str()));
+        for (key, value) in values.chain(self.damaged.keys().map(|key| (key, "?"))) {
+            let (plain, (device, own)) =
+                (key.replace(|c: char| c.is_ascii_digit(), ""), key.split_once('.').unwrap_or((key, "")));
+            let controller = device.split(':').next().unwrap_or(device);
+            let is_absent =
+                |device| self.values.get(&format!("{device}.present")).is_some_and(|value| !is_true(value));
+            let is_default = value.is_empty()
+                || key.starts_with("sched.")
+                    && ["0", "-1", "all", "normal", "unlimited", "off"].contains(&value);
+            let is_inert = INERT.split(' ').any(|start| plain.starts_with(start))
+                || device != key && INERT_OF_DEVICES.split(' ').any(|end| own == end);
+            if !(self.used.borrow().contains(key)
+                || is_default
+                || is_inert
+                || told.contains(&device)
+                || is_absent(device)
+                || is_absent(controller))
+            {
+                vm.leave_out(format!("setting {key}"));
+            }
+        }
     }
 
     fn of(&self, device: &str, key: &str) -> Option<&str> {
@@ -69,6 +139,11 @@ fn unescape(value: &str) -> String {
 
 pub fn parse(text: &str) -> anyhow::Result<Definition> {
     let settings = Settings::parse(text)?;
+    let vm = read(&settings);
+    settings.check().and(vm)
+}
+
+fn read(settings: &Settings) -> anyhow::Result<Definition> {
     let (memory, os) = (settings.get("memsize"), settings.get("guestos").unwrap_or_default());
     ensure!(
         memory.is_some() || settings.get("encryption.data").is_none(),
@@ -84,25 +159,34 @@ pub fn parse(text: &str) -> anyhow::Result<Definition> {
         ..Definition::default()
     };
     settings.apply_platform(&mut vm, settings.get("virtualhw.version").map_or(Ok(0), number)?)?;
-    let present = settings.0.iter().filter(|(_, value)| is_true(value));
+    let present = settings.values.iter().filter(|(_, value)| is_true(value));
     let mut devices: Vec<_> = present.filter_map(|(key, _)| key.strip_suffix(".present")).collect();
     devices.sort_by_key(|device| numbered(device));
+    let mut told = Vec::new();
     for device in devices {
+        let listed = vm.left_out.len();
         let controller = device.split(':').next().unwrap_or(device);
         match numbered(controller).0 {
-            _ if settings.is_off(controller, "present") => {}
+            _ if settings
+                .values
+                .get(&format!("{controller}.present"))
+                .is_some_and(|value| !is_true(value)) => {}
             "scsi" | "sata" | "ide" | "nvme" if controller != device => {
-                add_disk(&mut vm, &settings, controller, device)?
+                add_disk(&mut vm, settings, controller, device)?
             }
-            "ethernet" => add_nic(&mut vm, &settings, device).with_context(|| format!("invalid {device}"))?,
+            "ethernet" => add_nic(&mut vm, settings, device).with_context(|| format!("invalid {device}"))?,
             "vtpm" => add_new_tpm(&mut vm),
             "pcipassthru" => vm.leave_out(format!("PCI passthrough ({device})")),
             "sharedfolder" => vm.leave_out("shared directories"),
             "floppy" => vm.leave_out("floppy drive"),
             "sound" => vm.leave_out("sound card"),
             "serial" | "parallel" | "nvdimm" => vm.leave_out(format!("device {device}")),
-            _ => {}
+            "scsi" | "sata" | "ide" | "nvme" => {}
+            _ => continue,
         }
+        let is_used = matches!(numbered(controller).0, "scsi" | "sata" | "ide" | "nvme" | "ethernet");
+        told.extend((!is_used && vm.left_out.len() > listed).then_some(device));
+        settings.of(device, "present");
     }
     for (key, what) in
         [("checkpoint.vmstate", "memory of the suspended VM"), ("usb.autoconnect.device0", "USB passthrough")]
@@ -128,6 +212,7 @@ pub fn parse(text: &str) -> anyhow::Result<Definition> {
             !disk.key.ends_with("0:0"),
         )
     });
+    settings.leave_out_others(&mut vm, &told);
     Ok(vm)
 }
 

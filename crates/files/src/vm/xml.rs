@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 use roxmltree::{Document, Node, ParsingOptions};
+use std::collections::{BTreeMap, BTreeSet};
 
 const NODES_MAX: u32 = 50_000;
 
@@ -63,6 +64,32 @@ impl<'a> Element<'a> {
 
     pub fn has(self, attribute: &str, value: &str) -> bool {
         self.get(attribute) == Some(value)
+    }
+
+    /// Names the elements and attributes below it that `known` lacks. That has paths such as `os/type`. One that ends with
+    /// `/*` covers all below it, and one with `@a,b` only these attributes. Elements with a name of `told` are skipped.
+    pub fn unknown(self, known: &str, told: &[&str]) -> Vec<String> {
+        let known: BTreeMap<_, _> = known
+            .split_whitespace()
+            .map(|entry| entry.split_once('@').map_or((entry, None), |(path, names)| (path, Some(names))))
+            .collect();
+        let mut open: Vec<_> = self.children().map(|child| (child.name().to_owned(), child)).collect();
+        let mut found = BTreeSet::new();
+        while let Some((path, element)) = open.pop() {
+            if told.contains(&element.name()) || known.contains_key(format!("{path}/*").as_str()) {
+                continue;
+            }
+            let Some(names) = known.get(path.as_str()) else {
+                found.insert(format!("setting <{path}>"));
+                continue;
+            };
+            let attributes = element.0.into_iter().flat_map(|node| node.attributes()).map(|it| it.name());
+            let unknown = attributes
+                .filter(|name| names.is_some_and(|names| names.split(',').all(|known| known != *name)));
+            found.extend(unknown.map(|name| format!("setting <{path} {name}>")));
+            open.extend(element.children().map(|child| (format!("{path}/{}", child.name()), child)));
+        }
+        found.into_iter().collect()
     }
 
     pub fn text(self) -> Option<&'a str> {

@@ -78,7 +78,12 @@ fn add_node(page: &mut Page, nodes: &NodeMap, status: &NodeStatus) {
 }
 
 fn add_backups(page: &mut Page, map: &cairn_mon_api::ScheduleMap) {
-    let all = map.backups.keys().chain(map.vms.keys()).map(|job| job.without_job());
+    let all = map
+        .backups
+        .keys()
+        .chain(map.vms.keys())
+        .filter(|job| job.images.is_none())
+        .map(|job| job.without_job());
     for job in &std::collections::BTreeSet::from_iter(all) {
         let Some(target) = &job.backup else { continue };
         let (vm, state) = (&job.vm.to_string(), map.backups.get(job));

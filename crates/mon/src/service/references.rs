@@ -96,6 +96,7 @@ fn has_series(next: &Drafts) -> bool {
 fn follow_all_jobs(next: &mut Drafts, now: Timestamp) -> usize {
     if has_series(next) {
         schedules::backups::number_jobs(&mut next.schedules, &next.vms, now);
+        schedules::backups::follow_image_jobs(&mut next.schedules, now);
     }
     next.vms.hardware.clone().keys().map(|vm| follow_jobs(next, vm, now)).sum()
 }

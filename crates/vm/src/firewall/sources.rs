@@ -5,6 +5,7 @@
 
 use super::{FRAGMENTS, RARP};
 use cairn_mon_api::firewall::Network;
+use cairn_mon_api::guest::Dynamic;
 use cairn_mon_api::hardware::Mac;
 use cairn_mon_api::{Hardware, WholeVm};
 use std::net::IpAddr;
@@ -33,6 +34,16 @@ impl Card {
         if !sources.is_empty() || (!has_static && !further.is_empty()) {
             sources.extend(static_addresses(&vm.hardware, mac).filter(|_| vm.running.is_some()));
             sources.extend(further);
+            // Nobody knows the address that DHCP gives it beside a static one.
+            for (_, way) in
+                now.guest.init.iter().flat_map(|init| &init.dynamic).filter(|(card, _)| *card == mac)
+            {
+                sources.extend(match way {
+                    Dynamic::Dhcp4 => "0.0.0.0/0".parse::<Network>().ok(),
+                    Dynamic::Dhcp6 => "::/0".parse().ok(),
+                    Dynamic::Slaac => None,
+                });
+            }
         }
         Card { port: port.to_owned(), mac, sources }
     }

@@ -2,7 +2,7 @@
 
 use crate::cloud_init::{DISK_LEN, USER_DATA_LEN_MAX, volume};
 use crate::run_dir::Start;
-use cairn_mon_api::guest::{Address, CloudInit, Init};
+use cairn_mon_api::guest::{Address, CloudInit, Dynamic, Init};
 use cairn_mon_api::hardware::Net;
 use fatfs::{FileSystem, FsOptions};
 use serde_json::{Value, json};
@@ -17,7 +17,10 @@ pub fn disk(start: &Start, init: &Init, user_data: &[u8]) -> io::Result<Vec<u8>>
         // The new machine ID then comes before the first DHCP request. User data may need the network.
         meta["dsmode"] = "local".into();
     }
-    let has_network = !init.addresses.is_empty() || !init.dns.is_empty();
+    let has_network = !init.addresses.is_empty()
+        || !init.dns.is_empty()
+        || !init.dynamic.is_empty()
+        || !init.search.is_empty();
     let (meta, vendor_data) = (meta.to_string(), vendor_data(settings, has_network));
     let network = network(&start.hardware.nets, init).to_string();
     let mut files = vec![("meta-data", meta.as_bytes()), ("user-data", user_data)];
@@ -71,8 +74,13 @@ fn network(nets: &[Net], init: &Init) -> Value {
             subnet
         };
         let mut subnets: Vec<Value> = init.addresses_of(net.mac).map(subnet).collect();
-        if subnets.is_empty() {
-            subnets.push(json!({"type": "dhcp4"}));
+        subnets.extend(init.dynamic_of(net.mac).into_iter().map(|way| match way {
+            Dynamic::Dhcp4 => json!({"type": "dhcp4"}),
+            Dynamic::Dhcp6 => json!({"type": "dhcp6"}),
+            Dynamic::Slaac => json!({"type": "ipv6_slaac"}),
+        }));
+        if !init.search.is_empty() {
+            subnets[0]["dns_search"] = json!(init.search);
         }
         if !init.dns.is_empty() {
             subnets[0]["dns_nameservers"] = json!(init.dns);
@@ -122,6 +130,17 @@ mod tests {
             {"type": "static6", "address": "fd00::5/64", "gateway": "fe80::1"},
         ]);
         assert_eq!(config[1]["subnets"], subnets);
+    }
+
+    #[test]
+    fn each_ip_version_keeps_its_own_way() {
+        let nets = [Net::new(Mac([2; 6]), Link::Bridge("br0".into()))];
+        let addresses = vec![(nets[0].mac, "fd00::5/64".parse().unwrap())];
+        let mut init = Init { addresses, search: vec!["lan".into()], ..Init::default() };
+        init.set_dynamic(nets[0].mac, &[Dynamic::Dhcp4]);
+        let subnets =
+            json!([{"type": "static6", "address": "fd00::5/64", "dns_search": ["lan"]}, {"type": "dhcp4"}]);
+        assert_eq!(network(&nets, &init)["config"][0]["subnets"], subnets);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::run_dir::RunDir;
 use crate::{console, migration, program};
 use cairn_conf::Held;
 use cairn_ha::{End, Halt};
+use cairn_mon_api::Hardware;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io;
@@ -42,7 +43,7 @@ pub(super) async fn attend(
     mut child: Child,
     qemu: &Held,
     run: &RunDir,
-    ports: &[Port],
+    (ports, hardware): (&[Port], &Hardware),
     firewall: &Firewall,
     inputs: &mpsc::UnboundedSender<Input>,
     is_incoming: bool,
@@ -58,7 +59,7 @@ pub(super) async fn attend(
         End::Failed
     };
     let up = tokio::select! {
-        up = bring_up(run, ports, firewall, is_incoming) => up,
+        up = bring_up(run, ports, hardware, firewall, is_incoming) => up,
         status = &mut end => return failed(describe(status)),
     };
     let (outcome, patience) = match up {
@@ -102,6 +103,7 @@ fn describe(end: Result<String, JoinError>) -> String {
 async fn bring_up(
     run: &RunDir,
     ports: &[Port],
+    hardware: &Hardware,
     firewall: &Firewall,
     is_incoming: bool,
 ) -> Result<(Arc<Qmp>, mpsc::Receiver<qmp::Event>), StartError> {
@@ -118,6 +120,9 @@ async fn bring_up(
     };
     console::start(run).await.map_err(StartError::Reach)?;
     firewall.cover(ports).await?;
+    for (slot, _) in hardware.net_slots().filter(|(_, net)| net.is_disconnected) {
+        crate::qemu::hotplug::set_link(&qmp, slot, false).await?;
+    }
     if is_incoming {
         expect(ports).await?;
         migration::wait(&qmp).await?;

@@ -326,7 +326,7 @@ pub(crate) fn has_uefi_files(has_secure_boot: bool) -> bool {
 }
 
 /// The firmware, and the variables of a new machine.
-pub(crate) fn uefi_files(has_secure_boot: bool) -> [&'static str; 2] {
+pub fn uefi_files(has_secure_boot: bool) -> [&'static str; 2] {
     if has_secure_boot { SECURE_UEFI } else { [UEFI, UEFI_VARIABLES] }
 }
 

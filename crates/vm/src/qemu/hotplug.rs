@@ -114,6 +114,11 @@ pub async fn add_netdev(qmp: &Qmp, netdev: Value) -> Result<(), QmpError> {
     qmp.execute("netdev_add", netdev).await.map(drop)
 }
 
+/// Pulls or plugs the cable of a card.
+pub async fn set_link(qmp: &Qmp, slot: u8, is_up: bool) -> Result<(), QmpError> {
+    qmp.execute("set_link", json!({"name": devices::card_id(slot), "up": is_up})).await.map(drop)
+}
+
 pub async fn remove_netdev(qmp: &Qmp, slot: u8) -> Result<(), QmpError> {
     qmp.execute("netdev_del", json!({"id": netdev_id(slot)})).await.map(drop)
 }

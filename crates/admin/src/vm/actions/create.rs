@@ -190,6 +190,7 @@ impl Create {
         } else {
             None
         };
+        let has_system = from.is_some() && hardware.kernel.is_none() && self.iso.is_none();
         let image = match from {
             Some(source) if hardware.is_container => {
                 images.template(&source, size.unwrap_or(CONTAINER_DISK_LEN)).await?
@@ -201,6 +202,9 @@ impl Create {
             Some(Source::File(file)) => images.file("", &file, size, false).await?,
             Some(Source::Image(image)) => images.copy(&image, size).await?,
         };
+        if let Some(variables) = hardware.variables().filter(|_| has_system) {
+            images.add_boot_entry(&image, variables, hardware.has_secure_boot).await?;
+        }
         let usual = if hardware.os == Os::Linux || self.drivers.is_some() { Bus::Virtio } else { Bus::Sata };
         for disk in [Disk::new(image, DiskKind::Disk)].into_iter().chain(others).chain(seed) {
             hardware.add_disk(disk, self.bus.map_or(usual, Into::into))?;

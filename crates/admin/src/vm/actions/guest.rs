@@ -9,7 +9,7 @@ use cairn_client::image::{OpenMode, Piece};
 use cairn_files::text::{TEXT_LEN_MAX, bytes};
 use cairn_ha::VmName;
 use cairn_mon_api::Hardware;
-use cairn_mon_api::guest::{Address, Init};
+use cairn_mon_api::guest::{Address, Dynamic, Init};
 use cairn_mon_api::notices::Secret;
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -29,7 +29,7 @@ pub struct GuestOptions {
     /// No longer set a password; a guest keeps the one that it has
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
-    /// Static address such as 192.0.2.10/24, for another card than the first as net1=192.0.2.10/24; or dhcp
+    /// Static address such as 192.0.2.10/24, for another card than the first as net1=192.0.2.10/24; or dhcp, dhcp6 or slaac
     #[arg(long, value_name = "ADDRESS", value_parser = parse_ip)]
     ip: Vec<Ip>,
     /// Default gateway for its static addresses, or none
@@ -38,6 +38,9 @@ pub struct GuestOptions {
     /// DNS server, or none
     #[arg(long, value_name = "ADDRESS", value_parser = parse_server)]
     dns: Vec<Server>,
+    /// Domain in which short names are looked up, or none
+    #[arg(long, value_name = "DOMAIN")]
+    search: Vec<String>,
     /// Action on a guest kernel panic; a new VM restarts
     #[arg(long, value_name = "ACTION")]
     on_panic: Option<OnPanic>,
@@ -71,6 +74,9 @@ pub(super) fn read_user_data(admin: &Admin, Content(given): &Content) -> anyhow:
     } else {
         given.as_encoded_bytes().to_vec()
     };
+    if cairn_files::text::decode_lossy(&content).trim().is_empty() {
+        return Err(invalid("the user data are empty; --no-user-data drops those of a VM"));
+    }
     crate::cloud_config::check(&content).map_err(invalid)?;
     Ok(content)
 }
@@ -136,8 +142,7 @@ enum OnPanic {
 #[derive(Clone, Copy)]
 struct Ip {
     card: Option<u8>,
-    /// `None` is DHCP.
-    address: Option<Address>,
+    address: Result<Address, Dynamic>,
 }
 
 #[derive(Clone, Copy)]
@@ -148,9 +153,12 @@ fn parse_ip(text: &str) -> Result<Ip, &'static str> {
         Some((card, text)) => (Some(card.parse().map_err(|_| "the card must be such as net1")?), text),
         None => (None, text),
     };
-    let address = (text != "dhcp").then(|| text.parse()).transpose()?;
+    let address = match Dynamic::ALL.into_iter().find(|way| way.name() == text) {
+        Some(way) => Err(way),
+        None => Ok(text.parse()?),
+    };
     match address {
-        Some(Address { ip: IpAddr::V4(ip), prefix: prefix @ ..31 }) if !ip.to_bits() << prefix == 0 => {
+        Ok(Address { ip: IpAddr::V4(ip), prefix: prefix @ ..31 }) if !ip.to_bits() << prefix == 0 => {
             Err("must be the address of one host, not the broadcast address")
         }
         _ => Ok(Ip { card, address }),
@@ -189,7 +197,8 @@ pub(super) fn parse_keys(text: &str) -> anyhow::Result<Vec<String>> {
     let key = |(number, line): (usize, &str)| {
         // Options may come before the type.
         if line.split_whitespace().collect::<Vec<_>>().windows(2).any(|pair| is_key(pair[0], pair[1])) {
-            Ok(line.replace(char::is_control, " "))
+            // OpenSSH knows only blanks and tabs, and web pages have no-break spaces.
+            Ok(line.replace(|c: char| c.is_control() || c.is_whitespace(), " "))
         } else {
             Err(invalid(format!(
                 "invalid SSH key in line {number}: must be one whole line such as 'ssh-ed25519 AAAA… name'"
@@ -205,7 +214,16 @@ impl GuestOptions {
         if self.keys.get().is_none()
             && let Some(text) = admin.read(self.ssh_key.as_ref(), cairn_files::text::read)?
         {
-            let _ = self.keys.set(parse_keys(&text.0)?);
+            let (keys, had_keys) =
+                (parse_keys(&text.0)?, hardware.guest.init.iter().any(|it| !it.ssh_keys.is_empty()));
+            match (keys.is_empty() && admin.is_local(), had_keys) {
+                (true, false) => {
+                    return Err(invalid("the file of --ssh-key has no key, so nobody could log in"));
+                }
+                (true, true) => progress::note("the file of --ssh-key has no key, so its keys are removed"),
+                (false, _) => {}
+            }
+            let _ = self.keys.set(keys);
         }
         if self.password_hash.get().is_none()
             && let Some(text) = admin.read(self.password_file.as_ref(), cairn_files::text::secret)?
@@ -246,12 +264,20 @@ impl GuestOptions {
             Init { ssh_keys: self.keys.get().unwrap_or(&before.ssh_keys).clone(), ..before.clone() };
         if !self.ip.is_empty() {
             init.addresses.clear();
-            for (card, address) in self.ip.iter().filter_map(|ip| Some((ip.card, ip.address?))) {
+            for (card, address) in self.ip.iter().filter_map(|ip| Some((ip.card, ip.address.ok()?))) {
                 let net = hardware.net_slots().find(|(slot, _)| card.is_none_or(|card| card == *slot));
                 let (_, net) = net.ok_or_else(|| {
                     invalid(format!("the VM lacks the network card for {address}: add it first"))
                 })?;
                 init.addresses.push((net.mac, address));
+            }
+            init.dynamic.clear();
+            for (index, (slot, net)) in hardware.net_slots().enumerate() {
+                let own = self.ip.iter().filter(|ip| ip.card.map_or(index == 0, |card| card == slot));
+                init.set_dynamic(net.mac, &own.filter_map(|ip| ip.address.err()).collect::<Vec<_>>());
+            }
+            if hardware.is_container && init.dynamic.iter().any(|(_, way)| *way == Dynamic::Dhcp6) {
+                return Err(invalid("a container has no client for DHCPv6: use slaac, or a static address"));
             }
             init.gateways.retain(|gateway| {
                 init.addresses.iter().any(|(_, own)| own.ip.is_ipv4() == gateway.is_ipv4())
@@ -261,6 +287,9 @@ impl GuestOptions {
             if !given.is_empty() {
                 *list = given.iter().filter_map(|server| server.0).collect();
             }
+        }
+        if !self.search.is_empty() {
+            init.search = self.search.iter().filter(|domain| *domain != "none").cloned().collect();
         }
         init.check().map_err(invalid)?;
         if let Some(far) = init.gateways.iter().find(|gateway| init.card_to(**gateway).is_none()) {
@@ -322,8 +351,10 @@ mod tests {
             assert!(set(hardware, line).unwrap_err().to_string().contains(why), "{line}");
         }
         assert_eq!(GuestSetup::new(hardware).ip, ["192.0.2.5/24", "net1=fd00::5/64"]);
+        set(hardware, "--ip dhcp --ip fd00::5/64 --ip net1=dhcp6").unwrap();
+        assert_eq!(GuestSetup::new(hardware).ip, ["fd00::5/64", "dhcp", "net1=dhcp6"]);
         set(hardware, "--ip dhcp").unwrap();
-        assert_eq!(hardware.guest.init, Some(Init { generation: 2, ..Init::default() }));
+        assert_eq!(hardware.guest.init, Some(Init { generation: 3, ..Init::default() }));
     }
 
     #[test]
@@ -331,6 +362,7 @@ mod tests {
         let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43));
         let limited = format!("no-pty {key} ann@home");
         assert_eq!(parse_keys(&format!("# mine\r\n{key}\r\n\n{limited}")).unwrap(), [key.clone(), limited]);
+        assert_eq!(parse_keys(&key.replace(' ', "\u{a0}")).unwrap(), [key.as_str()]);
         assert!((1..key.len()).all(|len| parse_keys(&key[..len]).is_err()));
         assert!(
             parse_keys("-----BEGIN OPENSSH PRIVATE KEY-----").unwrap_err().to_string().contains("public one")

@@ -38,7 +38,9 @@ pub(super) async fn existing(
         let writes = whole.hardware.disks.iter().chain(&whole.current().disks).any(is_written);
         let is_repeated = other == *vm && writes == (kind == DiskKind::Disk);
         if !is_repeated && (writes || kind == DiskKind::Disk) {
-            bail!("image {name} is in use by VM {other}; take it out there first, or use a clone");
+            return Err(crate::error::in_use(format!(
+                "image {name} is in use by VM {other}; take it out there first, or use a clone"
+            )));
         }
     }
     if !target.vms().contains(vm) {
@@ -114,6 +116,27 @@ impl<'a> Images<'a> {
         let disk = existing(self.admin, self.vm, &name, DiskKind::Disk).await?;
         set_owner(&self.pool, &image::id_of(&self.pool, &name.image).await?, uuid).await?;
         Ok(disk.image)
+    }
+
+    /// Gives new UEFI variables an entry for the loader on a disk.
+    pub async fn add_boot_entry(
+        &self,
+        disk: &ImageId,
+        variables: &ImageId,
+        has_secure_boot: bool,
+    ) -> anyhow::Result<()> {
+        let own = |wanted: &ImageId| {
+            self.unfinished.iter().chain(&self.clone).find(|it| Some(it.info().id) == wanted.id)
+        };
+        let Some(variables) = own(variables) else { return Ok(()) };
+        let disk = match own(disk) {
+            Some(disk) => disk.clone(),
+            None => Image::open(&self.pool, &disk.name, OpenMode::ReadOnly).await?,
+        };
+        if let Some(store) = crate::vm::boot_entry::variables_for(&[disk], has_secure_boot).await? {
+            variables.write(0, store.into()).await?;
+        }
+        Ok(())
     }
 
     pub async fn empty(&mut self, suffix: &str, size: u64) -> anyhow::Result<ImageId> {

@@ -339,7 +339,9 @@ impl Remove {
         if !self.force {
             target.check_removal(Some(&self.name)).await?;
             if let Some(client) = clients(&target.pool, &name.image).await?.first() {
-                bail!("cannot remove image {name}: it is in use by {client}; stop that client first");
+                return Err(crate::error::in_use(format!(
+                    "cannot remove image {name}: it is in use by {client}; stop that client first"
+                )));
             }
         }
         if count > 0 && keep.is_none() {

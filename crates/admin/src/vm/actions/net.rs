@@ -20,6 +20,7 @@ pub(super) struct Card {
     vlan: Option<u16>,
     mtu: Option<u16>,
     allowed_ports: BTreeSet<AllowedPort>,
+    is_disconnected: Option<bool>,
 }
 
 impl Card {
@@ -35,6 +36,7 @@ impl Card {
             vlan: self.vlan,
             mtu: self.mtu,
             allowed_ports: self.allowed_ports.clone(),
+            is_disconnected: self.is_disconnected.unwrap_or(false),
             ..Net::new(self.mac.unwrap_or(mac), self.link.clone())
         }
     }
@@ -52,7 +54,7 @@ pub struct Add {
     /// Name of the VM
     name: VmName,
     /// bridge=BRIDGE[,vlan=N] or `user[,forward=tcp:PORT:GUESTPORT][,allow=tcp:PORT]…`, then
-    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
+    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000][,link=up|down]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
     /// Accept a MAC address that another VM has
@@ -82,8 +84,8 @@ impl Action for Add {
 
 /// Change a network card
 ///
-/// It keeps its MAC address and its model unless they are given. A running guest keeps the card if only the bridge, the
-/// VLAN or the allowed ports change; otherwise it is unplugged and plugged in again.
+/// It keeps its MAC address, model and link unless they are given. A running guest keeps the card if only the bridge,
+/// the link, the VLAN or the allowed ports change; otherwise it is unplugged and plugged in again.
 #[derive(clap::Args)]
 pub struct Set {
     /// Name of the VM
@@ -92,7 +94,7 @@ pub struct Set {
     #[arg(value_parser = parse_slot)]
     card: u8,
     /// bridge=BRIDGE[,vlan=N] or `user[,forward=tcp:PORT:GUESTPORT][,allow=tcp:PORT]…`, then
-    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
+    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000][,link=up|down]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
     /// Accept a MAC address that another VM has
@@ -112,11 +114,12 @@ impl Action for Set {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
         let net = edit_with(admin, name, self.force, async |_, hardware, _| {
-            let net = find(name, hardware, self.card).map(|old| self.net.or(old.mac, old.model))?;
-            let old = find(name, hardware, self.card)?.mac;
+            let old = find(name, hardware, self.card)?;
+            let is_disconnected = self.net.is_disconnected.unwrap_or(old.is_disconnected);
+            let (net, old) = (Net { is_disconnected, ..self.net.or(old.mac, old.model) }, old.mac);
             // Static addresses belong to the card, and cloud-init has to find it anew.
             if let Some(init) = hardware.guest.init.as_mut().filter(|_| old != net.mac) {
-                init.addresses.iter_mut().filter(|(mac, _)| *mac == old).for_each(|(mac, _)| *mac = net.mac);
+                init.move_card(old, net.mac);
                 init.generation = init.generation.wrapping_add(1);
             }
             hardware.set_net(self.card, Some(net.clone()));
@@ -174,8 +177,15 @@ fn parse_card(text: &str) -> Result<Card, String> {
         None if first == "user" => Link::User { forwards: Vec::new() },
         None => return Err("must be bridge=BRIDGE, user or user,forward=tcp:PORT:GUESTPORT".to_owned()),
     };
-    let mut card =
-        Card { link, mac: None, model: None, vlan: None, mtu: None, allowed_ports: BTreeSet::new() };
+    let mut card = Card {
+        link,
+        mac: None,
+        model: None,
+        vlan: None,
+        mtu: None,
+        allowed_ports: BTreeSet::new(),
+        is_disconnected: None,
+    };
     for part in parts {
         let number = |value: &str| value.parse().map_err(|_| format!("'{part}' needs a number up to 65535"));
         match (part.split_once('='), &mut card.link) {
@@ -191,11 +201,12 @@ fn parse_card(text: &str) -> Result<Card, String> {
             (Some(("mac", mac)), _) => {
                 card.mac = Some(mac.parse().map_err(|error: HardwareError| error.to_string())?)
             }
+            (Some(("link", state @ ("up" | "down"))), _) => card.is_disconnected = Some(state == "down"),
             (Some(("model", "virtio")), _) => card.model = Some(NetModel::Virtio),
             (Some(("model", "e1000")), _) => card.model = Some(NetModel::E1000),
             _ => {
                 return Err(format!(
-                    "'{part}' must be vlan=N, mac=MAC, mtu=N, model=virtio|e1000, or forward= or allow= after user"
+                    "'{part}' must be vlan=N, mac=MAC, mtu=N, model=virtio|e1000, link=up|down, or forward= or allow= after user"
                 ));
             }
         }
@@ -250,6 +261,7 @@ mod tests {
     fn a_card_is_a_bridge_or_forwards_ports() {
         let card = |link| {
             Ok(CreateNet(Some(Card {
+                is_disconnected: None,
                 link,
                 mac: None,
                 model: None,

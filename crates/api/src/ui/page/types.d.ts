@@ -56,7 +56,7 @@ interface Schedule {
   backup: string | null; to: string | null; every_ms: number; at: string | null; keep: string; newest_ms: number | null; failure: string | null;
 }
 interface BackupJob {
-  id: number | null; target: string; tag: string | null; every_ms: number; at: string; keep: string;
+  id: number | null; target: string; tag: string | null; images: string | null; every_ms: number; at: string; keep: string;
   vms: number; newest_ms: number | null; failures: Record<string, string>;
 }
 interface Target { name: string; path: string; nfs: string | null; free: number | null; problem: string | null }

@@ -182,7 +182,7 @@ async fn end<I: ObjectIo>(inner: &Inner<I>, diff: &ImportNote) -> Result<(), Ima
 }
 
 /// Writes the ranges of a diff. An image that `is_empty` already has its zeros.
-async fn apply<I: ObjectIo, R: AsyncRead + Unpin + Send>(
+pub(super) async fn apply<I: ObjectIo, R: AsyncRead + Unpin + Send>(
     image: &Image<I>,
     diff: &mut DiffReader<R>,
     is_empty: bool,

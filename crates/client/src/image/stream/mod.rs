@@ -16,6 +16,7 @@ mod merge;
 mod note;
 pub(super) mod origin;
 mod read;
+mod replay;
 
 pub use export::{export_diff, export_diff_as, export_image, export_moment};
 pub(super) use import::write;
@@ -23,6 +24,7 @@ pub use import::{ImageReader, fill_from_diff, force_diff, image_stream_len, impo
 pub use merge::merge_diffs;
 pub(super) use note::ImportNote;
 pub use read::{DiffPart, check_diff, read_diff};
+pub use replay::{first_difference, replay_diff};
 
 use super::ImageError;
 use cairn_types::ShellWord;

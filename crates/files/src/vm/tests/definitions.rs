@@ -44,6 +44,7 @@ fn proxmox_gives_its_current_settings() {
         mtu: Some(9000),
         is_disconnected: false,
         addresses: vec![([192, 0, 2, 10].into(), 24)],
+        dynamic: vec![Dynamic::Slaac],
         gateways: vec![[192, 0, 2, 1].into()],
     };
     assert_eq!((&vm.nics[0], vm.nics[1].mtu, vm.nics[1].is_disconnected), (&nic, None, true));
@@ -67,13 +68,71 @@ fn proxmox_gives_its_current_settings() {
             "firewall of net0"
         ]
     );
-    assert_eq!(container.nics, [Nic { model: "veth".into(), mtu: None, ..nic }]);
+    assert_eq!(container.nics, [Nic { model: "veth".into(), mtu: None, dynamic: Vec::new(), ..nic }]);
     assert_eq!(container.disks[0].size, Some(32 << 20));
     assert_eq!(container.left_out[2], "mount point /media with its files (mp1)");
+
+    let ranges = |vm: &Definition| {
+        vm.id_map.iter().map(|it| (it.is_group, it.inside, it.outside, it.count)).collect::<Vec<_>>()
+    };
+    assert_eq!(ranges(&container), [(false, 0, 100_000, 65_536), (true, 0, 100_000, 65_536)]);
+    let mapped = parse(&(sample("pct.conf") + "lxc.idmap: u 0 200000 1000\nlxc.idmap = u 1000 1000 1\n"));
+    assert_eq!(ranges(&mapped), [(false, 0, 200_000, 1000), (false, 1000, 1000, 1)]);
 
     let old = parse("root@pve:~# qm config 1\nbootdisk: scsi0\ndescription: a%0Ab\nide0: a:b\nscsi0: a:c\n");
     assert_eq!(drives(&old), "scsi0 OtherScsi, ide0 Ide");
     assert_eq!((old.memory, old.chipset, &*old.notes), (512 << 20, Chipset::I440fx, "a\nb"));
+}
+
+#[test]
+fn a_setting_that_is_not_known_is_listed() {
+    let [proxmox, libvirt, vmx, ovf] = WEB.map(sample);
+    let vbox = sample("virtualbox.ovf");
+    for (original, known, changed, listed) in [
+        (&proxmox, "numa: 0", "numa: 0\nnovel: 0", "setting novel"),
+        (&proxmox, "iothread=1", "iothread=1,novel=1", "option novel of scsi1"),
+        (&proxmox, "tag=20", "tag=20,novel=1", "option novel of net0"),
+        (&proxmox, "v2-AES", "v2-AES,hidden=1", "option hidden of cpu"),
+        (&libvirt, "<sound", "<novel/><sound", "setting <devices/novel>"),
+        (&libvirt, "<clock", "<features><kvm/></features><clock", "setting <features/kvm>"),
+        (&libvirt, "discard=", "novel='1' discard=", "setting <devices/disk/driver novel>"),
+        (&vmx, "numvcpus", "vhv.enable = \"TRUE\"\nnumvcpus", "setting vhv.enable"),
+        (&vmx, "numvcpus", "novel0.present = \"TRUE\"\nnumvcpus", "setting novel0.present"),
+        (&vmx, "numvcpus", "scsi0:0.sharing = \"multi-writer\"\nnumvcpus", "setting scsi0:0.sharing"),
+        (&vmx, "numvcpus", "sharedFolder0.hostPath = \"C:\nnumvcpus", "setting sharedfolder0.hostpath"),
+        (
+            &ovf,
+            "<vmw:Config",
+            "<vmw:Config vmw:key=\"nestedHVEnabled\" vmw:value=\"true\"/><vmw:Config",
+            "setting nestedhvenabled",
+        ),
+        (
+            &ovf,
+            "<AnnotationSection>",
+            "<NovelSection/><AnnotationSection>",
+            "setting <VirtualSystem/NovelSection>",
+        ),
+        (&vbox, "<BIOS>", "<SharedFolders/><BIOS>", "setting <Hardware/SharedFolders>"),
+    ] {
+        let (before, mut after) =
+            (parse(original).left_out, parse(&original.replacen(known, changed, 1)).left_out);
+        after.retain(|what| !before.contains(what));
+        assert_eq!(after, [listed]);
+        assert!(
+            !before.iter().any(|what| what.starts_with("setting") || what.starts_with("option")),
+            "{before:?}"
+        );
+    }
+}
+
+#[test]
+fn a_damaged_line_matters_only_if_it_is_used() {
+    let with = |line: &[u8]| {
+        syntax::parse(&[line, b"\n", sample("web.vmx").replace("annotation", "#").as_bytes()].concat())
+    };
+    assert_eq!(with(b"sharedFolder0.hostPath = \"B\xfcro").unwrap().1.cpus, 4);
+    assert_refused(with(b"annotation = \"B\xfcro\""), "line 1 (annotation)");
+    assert_refused(with(b"scsi0:2.present = \"TRUE"), "line 1 (scsi0:2.present)");
 }
 
 #[test]
@@ -125,7 +184,7 @@ fn a_definition_is_read_in_the_encoding_that_it_declares() {
             let vm = syntax::parse(&encoding.encode(&text.replace("UTF-8", label)).0).unwrap().1;
             assert!(vm.notes.contains(word), "{label}: {}", vm.notes);
             assert_eq!(vm, parse(&text));
-            assert_refused(syntax::parse(&encoding.encode(&text).0), "is not valid UTF-8");
+            assert_refused(syntax::parse(&encoding.encode(&text).0), "save the file as UTF-8");
         }
         assert_eq!(parse(&original.replace("UTF-8", "UTF-16")), parse(&original));
     }

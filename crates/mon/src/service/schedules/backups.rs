@@ -7,12 +7,16 @@ use crate::service::nodes::health::duration;
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::parse_tag;
 use cairn_mon_api::vm_schedules::{
-    BackupJob, BackupState, JOBS_MAX, NO_BACKUP, Plan, SIBLING_JOBS_MAX, Series, VmJob, VmSchedule,
+    BackupJob, BackupState, IMAGES_LEN_MAX, JOBS_MAX, NO_BACKUP, Plan, SIBLING_JOBS_MAX, Series, VmJob,
+    VmSchedule,
 };
 use cairn_mon_api::{Hardware, ScheduleMap, VmMap};
 use cairn_types::{Health, HealthCode, Severity, Timestamp};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeMap;
+
+/// Most images whose damaged backups health knows.
+const DAMAGED_IMAGES_MAX: usize = 1_024;
 
 pub(super) fn set_job(map: &mut ScheduleMap, job: &BackupJob, plan: Option<&Plan>) -> Result<(), Refusal> {
     let none = || refusal(ErrorCode::NOENT, "there is no such backup job; `cairn backup job ls` lists all");
@@ -23,6 +27,7 @@ pub(super) fn set_job(map: &mut ScheduleMap, job: &BackupJob, plan: Option<&Plan
         .map(parse_tag)
         .transpose()
         .map_err(|why| refusal(ErrorCode::INVAL, why.to_string()))?;
+    check_images(job.images.as_ref())?;
     if let Some(known) = map.jobs.get_mut(job) {
         *known = plan.with_series_of(known);
         return Ok(());
@@ -30,7 +35,8 @@ pub(super) fn set_job(map: &mut ScheduleMap, job: &BackupJob, plan: Option<&Plan
     if job.number.is_some() {
         return Err(none());
     }
-    let siblings = || map.jobs.iter().filter(|(other, _)| other.target == job.target && other.tag == job.tag);
+    let siblings =
+        || map.jobs.iter().filter(|(other, _)| BackupJob { number: None, ..(*other).clone() } == *job);
     // A script that runs twice adds one job.
     if siblings().any(|(_, other)| other.is_like(plan)) {
         return Ok(());
@@ -45,6 +51,45 @@ pub(super) fn set_job(map: &mut ScheduleMap, job: &BackupJob, plan: Option<&Plan
     Ok(())
 }
 
+fn check_images(images: Option<&String>) -> Result<(), Refusal> {
+    if images.is_some_and(|name| name.len() > IMAGES_LEN_MAX || name.contains(char::is_control)) {
+        return Err(refusal(
+            ErrorCode::INVAL,
+            format!("invalid name: must be one line of at most {IMAGES_LEN_MAX} bytes"),
+        ));
+    }
+    Ok(())
+}
+
+/// Gives each job for images its one schedule, and ends those of other jobs.
+pub(in crate::service) fn follow_image_jobs(map: &mut ScheduleMap, now: Timestamp) {
+    let key_of = |job: &BackupJob| {
+        Some(VmJob { job: job.number, ..VmJob::of_images(0, job.images.as_ref()?, &job.target) })
+    };
+    let wanted = map.jobs.iter().filter_map(|(job, plan)| Some((key_of(job)?, plan.clone()))).collect();
+    let known = map.vms.keys().filter(|key| key.images.is_some()).cloned().collect();
+    set_schedules(map, known, wanted, now);
+}
+
+/// Replaces schedules that jobs have added.
+fn set_schedules(map: &mut ScheduleMap, known: Vec<VmJob>, wanted: BTreeMap<VmJob, Plan>, now: Timestamp) {
+    for key in known.iter().filter(|key| !wanted.contains_key(key)) {
+        map.vms.remove(key);
+        map.version += 1;
+    }
+    for (key, plan) in wanted {
+        let schedule = match map.vms.get(&key) {
+            None => VmSchedule { is_of_job: true, ..VmSchedule::new(plan, now) },
+            Some(known) if known.is_of_job && !known.plan.is_like(&plan) => {
+                VmSchedule { plan: plan.with_series_of(&known.plan), ..known.clone() }
+            }
+            Some(_) => continue,
+        };
+        map.vms.insert(key, schedule);
+        map.version += 1;
+    }
+}
+
 fn covering<'a>(
     map: &'a ScheduleMap,
     target: &str,
@@ -52,7 +97,10 @@ fn covering<'a>(
 ) -> impl Iterator<Item = (&'a BackupJob, &'a Plan)> {
     let is_covered = !hardware.tags.contains(NO_BACKUP) && hardware.written_images().next().is_some();
     map.jobs.iter().filter(move |(job, _)| {
-        is_covered && job.target == target && job.tag.as_ref().is_none_or(|tag| hardware.tags.contains(tag))
+        is_covered
+            && job.images.is_none()
+            && job.target == target
+            && job.tag.as_ref().is_none_or(|tag| hardware.tags.contains(tag))
     })
 }
 
@@ -111,22 +159,8 @@ pub(in crate::service) fn follow_jobs(
             .chain(followed(map, target, hardware))
             .map(|(job, plan)| (VmJob { job: job.number, ..own.clone() }, plan.clone()))
             .collect();
-        let ended = map.siblings(&own).filter(|(key, it)| it.is_of_job && !wanted.contains_key(key));
-        for key in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            map.vms.remove(&key);
-            map.version += 1;
-        }
-        for (key, plan) in wanted {
-            let schedule = match map.vms.get(&key) {
-                None => VmSchedule { is_of_job: true, ..VmSchedule::new(plan, now) },
-                Some(known) if known.is_of_job && !known.plan.is_like(&plan) => {
-                    VmSchedule { plan: plan.with_series_of(&known.plan), ..known.clone() }
-                }
-                Some(_) => continue,
-            };
-            map.vms.insert(key, schedule);
-            map.version += 1;
-        }
+        let known = map.siblings(&own).filter(|(_, it)| it.is_of_job).map(|(key, _)| key.clone()).collect();
+        set_schedules(map, known, wanted, now);
     }
 }
 
@@ -135,29 +169,42 @@ pub(super) fn record(map: &mut ScheduleMap, job: &VmJob, state: BackupState) -> 
     if !map.targets.contains_key(target) {
         return Err(no_target(target));
     }
+    if job.images.is_some() {
+        check_images(job.images.as_ref())?;
+        // Images are too many to know all of them, and may have been renamed.
+        let same = map
+            .backups
+            .keys()
+            .filter(|key| key.images.is_some() && key.vm == job.vm && key.backup == job.backup);
+        same.cloned().collect::<Vec<_>>().iter().for_each(|key| _ = map.backups.remove(key));
+        if state.damaged == 0
+            || map.backups.keys().filter(|key| key.images.is_some()).count() >= DAMAGED_IMAGES_MAX
+        {
+            return Ok(());
+        }
+    }
     map.backups.insert(job.without_job(), state);
     Ok(())
 }
 
 pub(super) fn health(map: &ScheduleMap, now: Timestamp, health: &mut Health) {
     let (mut damaged, mut missing) = (Vec::new(), Vec::new());
-    for (job @ VmJob { vm, backup, .. }, state) in &map.backups {
-        let target = backup.as_deref().unwrap_or_default();
+    for (job, state) in &map.backups {
+        let (vm, target) = (job.subject(), job.backup.as_deref().unwrap_or_default());
         if state.damaged > 0 {
-            damaged
-                .push(format!("{} of the backups of VM {vm} in {target} cannot be restored", state.damaged));
+            damaged.push(format!("{} of the backups of {vm} in {target} cannot be restored", state.damaged));
         }
         // A schedule that makes no backups has a check of its own.
         let ran = map.siblings(job).filter_map(|(_, it)| Some((it.last?.at, late_ms(&it.plan)))).max();
         match (state.newest, ran) {
             (None, ran) if ran.is_some() || state.damaged > 0 => {
-                missing.push(format!("VM {vm} has no restorable backup in {target}"));
+                missing.push(format!("{vm} has no restorable backup in {target}"));
             }
             (Some(newest), Some((at, late_ms)))
                 if state.checked >= at && at.since_ms(newest) > late_ms / 2 =>
             {
                 let age = duration(now.since_ms(newest));
-                missing.push(format!("the newest restorable backup of VM {vm} in {target} is {age} old"));
+                missing.push(format!("the newest restorable backup of {vm} in {target} is {age} old"));
             }
             _ => {}
         }

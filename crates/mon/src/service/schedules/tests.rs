@@ -305,7 +305,7 @@ mod backups {
     }
 
     fn numbered(number: Option<u32>, tag: Option<&str>, plan: Option<Plan>) -> Of {
-        Of::Job((BackupJob { target: "nas".into(), tag: tag.map(Into::into), number }, plan))
+        Of::Job((BackupJob { target: "nas".into(), tag: tag.map(Into::into), number, images: None }, plan))
     }
 
     fn of_tag(tag: Option<&str>, plan: Option<Plan>) -> Of {

@@ -132,7 +132,7 @@ pub(super) fn check_plan(map: &ScheduleMap, target: Option<&String>, plan: &Plan
 
 fn set(map: &mut ScheduleMap, job: &VmJob, plan: &Plan, now: Timestamp) -> Result<(), Refusal> {
     check_plan(map, job.backup.as_ref(), plan)?;
-    if job.job.is_some() {
+    if job.job.is_some() || job.images.is_some() {
         return Err(refusal(
             ErrorCode::INVAL,
             "this schedule is a backup job's: `cairn backup job set` changes it",
@@ -156,7 +156,8 @@ fn set(map: &mut ScheduleMap, job: &VmJob, plan: &Plan, now: Timestamp) -> Resul
 /// Refuses a schedule for a VM that does not exist.
 pub(in crate::service) fn check_vm(vms: &VmMap, command: &VmScheduleCommand) -> Result<(), Refusal> {
     match command {
-        VmScheduleCommand::Set(VmJob { vm, .. }, _) | VmScheduleCommand::Checked((VmJob { vm, .. }, _))
+        VmScheduleCommand::Set(VmJob { vm, .. }, _)
+        | VmScheduleCommand::Checked((VmJob { vm, images: None, .. }, _))
             if !vms.hardware.contains_key(vm) =>
         {
             Err(refusal(ErrorCode::NOENT, cairn_ha::Refusal::NoVm { vm: vm.clone() }.to_string()))
@@ -175,14 +176,15 @@ pub(super) fn check_peer_unused(map: &ScheduleMap, name: &str) -> Result<(), Ref
 
 /// Moves the schedules of a VM to its new name, or ends them.
 pub(in crate::service) fn move_vm(map: &mut ScheduleMap, from: &VmName, to: Option<&VmName>) {
-    let jobs: Vec<VmJob> = map.vms.keys().filter(|job| job.vm == *from).cloned().collect();
+    let jobs: Vec<VmJob> =
+        map.vms.keys().filter(|job| job.vm == *from && job.images.is_none()).cloned().collect();
     for job in jobs {
         if let Some((schedule, to)) = map.vms.remove(&job).zip(to) {
             map.vms.insert(VmJob { vm: to.clone(), ..job }, schedule);
         }
         map.version += 1;
     }
-    for job in map.backups.clone().keys().filter(|job| job.vm == *from) {
+    for job in map.backups.clone().keys().filter(|job| job.vm == *from && job.images.is_none()) {
         if let Some((state, to)) = map.backups.remove(job).zip(to) {
             map.backups.insert(VmJob { vm: to.clone(), ..job.clone() }, state);
         }
@@ -191,13 +193,13 @@ pub(in crate::service) fn move_vm(map: &mut ScheduleMap, from: &VmName, to: Opti
 
 /// Returns what is wrong with a schedule.
 pub(super) fn problem(
-    VmJob { vm, backup, job }: &VmJob,
+    key @ VmJob { vm, backup, job, .. }: &VmJob,
     schedule: &VmSchedule,
     now: Timestamp,
 ) -> Option<String> {
     let by = job.map(|number| format!(" by job {number}")).unwrap_or_default();
     let what = match (backup, &schedule.plan.to) {
-        (Some(target), _) => format!("the backup of VM {vm} to {target}{by}"),
+        (Some(target), _) => format!("the backup of {} to {target}{by}", key.subject()),
         (None, Some((to, _))) => format!("the mirror of VM {vm} in {to}"),
         (None, None) => format!("the scheduled snapshot of VM {vm}"),
     };

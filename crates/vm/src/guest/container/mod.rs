@@ -2,6 +2,7 @@
 
 use crate::run_dir::Start;
 use cairn_files::cpio::Cpio;
+use cairn_mon_api::guest::Dynamic;
 use cairn_mon_api::hardware::Net;
 
 const SCRIPTS: [(&str, &str); 4] = [
@@ -27,10 +28,13 @@ pub fn archive(start: &Start) -> Vec<u8> {
     }
     add("hostname", lines([&start.vm]));
     add("keys", lines(&init.ssh_keys));
-    add("resolv.conf", lines(init.dns.iter().map(|ip| format!("nameserver {ip}"))));
+    let search = (!init.search.is_empty() && !init.dns.is_empty())
+        .then(|| format!("search {}", init.search.join(" ")));
+    add("resolv.conf", lines(search.into_iter().chain(init.dns.iter().map(|ip| format!("nameserver {ip}")))));
     for Net { mac, .. } in &start.hardware.nets {
         add(&format!("{mac}.addresses"), lines(init.addresses_of(*mac)));
         add(&format!("{mac}.gateways"), lines(init.gateways_of(*mac)));
+        add(&format!("{mac}.dynamic"), lines(init.dynamic_of(*mac).into_iter().map(Dynamic::name)));
     }
     archive.finish()
 }

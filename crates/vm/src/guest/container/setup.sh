@@ -63,7 +63,8 @@ set_network() {
     if [ -s "$own/$mac.addresses" ]; then
       while read -r value; do ip address add "$value" dev "$card"; done <"$own/$mac.addresses"
       while read -r value; do ip route add default via "$value" dev "$card"; done <"$own/$mac.gateways"
-    else
+    fi
+    if grep -qx dhcp "$own/$mac.dynamic"; then
       udhcpc -b -t 3 -T 1 -A 5 -i "$card" -x "hostname:$(hostname)" -s $own/dhcp
     fi
   done

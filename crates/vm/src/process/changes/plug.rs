@@ -69,6 +69,7 @@ impl Live {
             }
             Change::Reconnect(slot, net) => {
                 check_bridge(net)?;
+                hotplug::set_link(&self.qmp, *slot, !net.is_disconnected).await?;
                 // The agent would put the port back otherwise. It also completes what fails here.
                 self.record(change);
                 if let Some(port) = Port::of(self.start.incarnation, *slot, net) {
@@ -125,7 +126,11 @@ impl Live {
             let port = Port::of(incarnation, slot, net);
             self.firewall.cover(port.as_slice()).await.map_err(crate::StartError::Firewall)?;
             connect(port.as_slice()).await?;
-            Ok(self.qmp.execute("device_add", card(hardware, slot, net)).await.map(drop)?)
+            self.qmp.execute("device_add", card(hardware, slot, net)).await?;
+            if net.is_disconnected {
+                hotplug::set_link(&self.qmp, slot, false).await?;
+            }
+            Ok(())
         };
         let added: Result<(), ChangeError> = add.await;
         if added.is_err() {

@@ -13,7 +13,7 @@ use crate::dependants::{Operation, clients, source};
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;
 use crate::vm::owner::set_owner;
-use crate::vm::{Found, identity, vm_named};
+use crate::vm::{Found, boot_entry, identity, vm_named};
 use adoption::Adoption;
 use anyhow::ensure;
 use cairn_client::Pool;
@@ -24,6 +24,7 @@ use cairn_ha::{Spec, VmName};
 use cairn_mon_api::VmCommand;
 use cairn_mon_api::hardware::{Bus, Disk, DiskKind, Firmware, ImageId, TPM_STATE_LEN, UEFI_VARIABLES_LEN};
 use cairn_mon_client::CallError;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use translate::{BridgeChoice, Translation};
 
@@ -53,10 +54,16 @@ pub struct Import {
     /// Name of the VM [default: the one that it has]
     #[arg(long)]
     name: Option<VmName>,
-    /// Pool for its images, and the one in which volumes of Proxmox are looked for
+    /// Pool for its images
     #[arg(long, default_value = "vms")]
     pool: String,
-    /// Bridge for its network cards, or user; as OLD=NEW only for those of one bridge or network
+    /// A storage of Proxmox that is --pool, or as STORAGE=POOL another pool [default: cairn-POOL, or the pool's name]
+    #[arg(long, value_name = "STORAGE")]
+    storage: Vec<String>,
+    /// Name server for cloud-init or a container [default: its own, or else those of this machine]
+    #[arg(long, value_name = "ADDRESS")]
+    dns: Vec<IpAddr>,
+    /// Bridge for its network cards, or user; as OLD=NEW only for those of one bridge or network, or of nat
     #[arg(long, value_name = "BRIDGE")]
     bridge: Vec<BridgeChoice>,
     /// Adopt this image as one of its drives, such as scsi1=fast/data
@@ -74,7 +81,7 @@ pub struct Import {
     /// Accept addresses that another VM has; it gets a new UUID if that is taken
     #[arg(long)]
     force: bool,
-    /// Show the plan, and change nothing
+    /// Check the disks and show the plan, but change nothing
     #[arg(long, conflicts_with = "start")]
     dry_run: bool,
     /// Start it afterwards
@@ -92,6 +99,8 @@ enum Content {
     /// From the archive, or from a file beside the definition.
     Carried,
     Adopted(Adoption),
+    /// From an image with the volume of an unprivileged container, which stays as it is.
+    Mapped(Found),
     /// Nowhere; it has this size.
     Blank(u64),
 }
@@ -104,10 +113,6 @@ struct Drive {
     content: Content,
     /// Its name in Proxmox.
     volume: Option<String>,
-}
-
-fn volume_of(disk: &foreign::Disk) -> Option<(&str, &str)> {
-    if let DiskSource::Volume { storage, name } = &disk.source { Some((storage, name)) } else { None }
 }
 
 fn image_name(vm: &VmName, slot: u8) -> String {
@@ -127,9 +132,11 @@ impl Drive {
         }
     }
 
-    fn describe(&self) -> String {
+    fn describe(&self, has_variables: bool) -> String {
         let state = if self.kind == Kind::TpmState { "TPM" } else { "EFI variables" };
         let how = match &self.content {
+            _ if self.kind == Kind::EfiVariables && !has_variables => "not taken".to_owned(),
+            Content::Mapped(found) => format!("copied from image {found}, which stays"),
             Content::Carried => "copied".to_owned(),
             Content::Adopted(it) if self.slot.is_none() => format!("copied from image {}", it.found),
             Content::Adopted(it) if self.kind == Kind::Disk => {
@@ -152,6 +159,18 @@ impl Drive {
 }
 
 impl Import {
+    /// The pool that a storage of Proxmox stands for. Each storage numbers its volumes from 0, so a name alone may lead
+    /// to a stale disk, or to that of another VM.
+    async fn pool_of(&self, admin: &Admin, storage: &str) -> anyhow::Result<Option<String>> {
+        let given = self.storage.iter().map(|text| text.split_once('=').unwrap_or((text, &self.pool)));
+        if let Some((_, pool)) = given.into_iter().find(|(name, _)| *name == storage) {
+            return Ok(Some(pool.to_owned()));
+        }
+        let (map, pool) = (admin.mon().osd_map().await?, storage.strip_prefix("cairn-"));
+        let pool = pool.filter(|pool| map.pool_by_name(pool).is_some());
+        Ok(pool.or((storage == self.pool).then_some(storage)).map(str::to_owned))
+    }
+
     /// `None` for a CD drive without a CD.
     async fn content(
         &self,
@@ -166,8 +185,14 @@ impl Import {
                 "copy its file beside the definition, name its image with --adopt {key}=POOL/IMAGE, or use --skip {key}"
             )
         };
-        let former = match (chosen, &disk.source) {
-            (Some((_, name)), _) => name.clone(),
+        let mut own = None;
+        if let Some((storage, name)) =
+            disk.volume.as_ref().filter(|_| !is_archive && disk.kind != Kind::Cdrom)
+        {
+            own = self.pool_of(admin, storage).await?.map(|pool| ImageName { pool, image: name.clone() });
+        }
+        let former = match (chosen.map(|(_, name)| name).or(own.as_ref()), &disk.source) {
+            (Some(name), _) => name.clone(),
             _ if disk.is_carried() => return Ok(Some(Content::Carried)),
             _ if disk.kind == Kind::Cdrom => return Ok(None),
             (_, DiskSource::Empty) => return Ok(Some(Content::Blank(disk.size.unwrap_or(0)))),
@@ -175,11 +200,12 @@ impl Import {
             _ if is_archive => {
                 bail!("the archive lacks {key}: use --adopt {key}=POOL/IMAGE, or --skip {key}")
             }
-            // A linked clone has its base before a slash.
-            (_, DiskSource::Volume { name, .. }) => ImageName {
-                pool: self.pool.clone(),
-                image: name.rsplit('/').next().unwrap_or(name).to_owned(),
-            },
+            (_, DiskSource::Volume { storage, .. }) => bail!(
+                "{key} is on the storage {storage}: if that is pool {}, add --storage {}; otherwise {}",
+                self.pool,
+                cairn_types::ShellWord(storage),
+                advice()
+            ),
             (_, DiskSource::Rbd { pool, image }) => ImageName { pool: pool.clone(), image: image.clone() },
             (_, DiskSource::Outside(path)) => {
                 bail!("{key} is {path:?}, which is not a file of its own beside the definition: {}", advice())
@@ -199,7 +225,7 @@ impl Import {
         );
         if disk.kind != Kind::Cdrom {
             if let Some(vm) = target.vms().first() {
-                bail!("image {name} is in use by VM {vm}");
+                return Err(crate::error::in_use(format!("image {name} is in use by VM {vm}")));
             }
             if let Some(source) = source(&target.pool, &name.image).await? {
                 let why = format!("image {name} is in use by {source}: promote it first");
@@ -253,6 +279,14 @@ impl Import {
                 has_empty_drive = true;
                 continue;
             };
+            if !from.id_map.is_empty() {
+                to.differences.push(
+                    "POSIX ACLs, if it has any: only the owners of files get the container's ids".to_owned(),
+                );
+                if let Content::Adopted(adoption) = content {
+                    content = Content::Mapped(adoption.found);
+                }
+            }
             let place = match disk.kind {
                 Kind::Disk => Some((DiskKind::Disk, to.bus(disk))),
                 Kind::Cdrom => Some((DiskKind::Cdrom, Bus::Sata)),
@@ -270,17 +304,9 @@ impl Import {
                 kind: disk.kind,
                 slot,
                 content,
-                volume: volume_of(disk).map(|(storage, name)| format!("{storage}:{name}")),
+                volume: disk.volume.as_ref().map(|(storage, name)| format!("{storage}:{name}")),
             };
             if let Some(found) = drive.adopted() {
-                // Each storage numbers its volumes from 0, and only the operator knows which storage is this pool.
-                let namesakes =
-                    from.disks.iter().filter_map(volume_of).filter(|(_, name)| *name == found.name);
-                ensure!(
-                    namesakes.count() < 2 || self.adopt.iter().any(|(chosen, _)| chosen == key),
-                    "several storages have a volume {}: if image {found} is {key}, add --adopt {key}={found}",
-                    found.name
-                );
                 let is_shared =
                     drives.iter().filter_map(Drive::adopted).any(|it| it.reference() == found.reference());
                 ensure!(
@@ -324,7 +350,8 @@ impl Import {
         identity::check(admin, name, &identity::claims(hardware), self.force).await
     }
 
-    /// Makes the images, and puts them in place of the placeholders.
+    /// Makes the images, and puts them in place of the placeholders. For a dry run it only reads what it would copy.
+    /// Returns whether the VM has its former EFI variables.
     async fn fill(
         &self,
         admin: &Admin,
@@ -333,66 +360,90 @@ impl Import {
         drives: &[Drive],
         Translation { hardware, differences }: &mut Translation,
         images: &mut NewImages<'_>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<bool> {
         if hardware.is_container {
             find_kernel(admin, &self.pool, None).await?.give_to(hardware)?;
         }
         let is_carried =
             |key: &str| drives.iter().any(|it| it.key == key && matches!(it.content, Content::Carried));
+        let root = source.definition.disks.first().cloned();
         source.definition.disks.retain(|disk| is_carried(&disk.key));
-        let progress = progress::bar("importing", "bytes");
-        let (told, mut copies) = (steps(&progress), Vec::new());
-        let contents = admin.interruptible(source.prepare(&told)).await?;
-        for (drive, slot) in drives.iter().filter_map(|it| Some((it, it.slot?))) {
+        let progress = progress::bar(if self.dry_run { "checking" } else { "importing" }, "bytes");
+        let told = steps(&progress);
+        let mut contents = if self.dry_run {
+            admin.interruptible(source.inspect(&told)).await?
+        } else {
+            admin.interruptible(source.prepare(&told)).await?
+        };
+        contents.notes.iter().for_each(|note| progress::note(note));
+        if let (Some(root), [Drive { content: Content::Mapped(found), .. }]) = (&root, drives) {
+            let added =
+                admin.interruptible(contents.add_volume(root, found.open(OpenMode::ReadOnly).await?, &told));
+            added.await.with_context(|| format!("cannot take {} from image {found}", root.key))?;
+        }
+        let (mut copies, mut disks) = (Vec::new(), Vec::new());
+        for (drive, slot) in drives.iter().filter(|_| !self.dry_run).filter_map(|it| Some((it, it.slot?))) {
             let wanted = image_name(name, slot);
             hardware.disk_mut(slot).context("a drive has no slot")?.image = match &drive.content {
-                Content::Adopted(adoption) => adoption.reference(),
+                Content::Adopted(adoption) => {
+                    if drive.kind == Kind::Disk {
+                        disks.push(adoption.found.open(OpenMode::ReadOnly).await?);
+                    }
+                    adoption.reference()
+                }
                 Content::Blank(size) => {
                     images.store(pool, &wanted, text::whole_sectors(*size), Vec::new()).await?
                 }
-                Content::Carried => {
+                Content::Carried | Content::Mapped(_) => {
                     let options =
                         contents.options(&drive.key).with_context(|| format!("{} has no data", drive.key))?;
                     let (reference, image) = images.begin(pool, &wanted, options).await?;
+                    disks.extend((drive.kind == Kind::Disk).then(|| image.clone()));
                     copies.push((drive.key.as_str(), image));
                     reference
                 }
             };
         }
         let copies: Vec<_> = copies.iter().map(|(key, image)| (*key, image)).collect();
+        let is_unread = !contents.notes.is_empty() && drives.iter().any(|it| it.kind == Kind::EfiVariables);
+        // Without images, this only checks an archive.
         let mut state = admin.interruptible(contents.copy_to(&copies, &told)).await?;
         for (kind, found) in
             drives.iter().filter(|it| it.slot.is_none()).filter_map(|it| Some((it.kind, it.adopted()?)))
         {
             state.read_image(kind, &found.open(OpenMode::ReadOnly).await?).await?;
         }
-        if let Firmware::Uefi { variables } = &mut hardware.firmware {
-            if state.efi_variables.take_if(|it| it.len() as u64 != UEFI_VARIABLES_LEN).is_some() {
-                differences.push("the EFI variables, which are those of a firmware of 2 MiB".to_owned());
-            }
-            if hardware.has_secure_boot && state.efi_variables.is_none() {
+        if hardware.variables().is_some()
+            && state.efi_variables.take_if(|it| it.len() as u64 != UEFI_VARIABLES_LEN).is_some()
+        {
+            differences.push("the EFI variables, which are those of a firmware of 2 MiB".to_owned());
+        }
+        let has_variables = state.efi_variables.is_some() || is_unread;
+        if hardware.variables().is_some() && !has_variables {
+            differences.push("its boot entries: it gets one for the loader on its disks".to_owned());
+            if hardware.has_secure_boot {
                 warn_of_old_certificates(admin).await?;
             }
-            *variables = images
-                .store(
-                    pool,
-                    &format!("{name}.uefi"),
-                    UEFI_VARIABLES_LEN,
-                    state.efi_variables.unwrap_or_default(),
-                )
-                .await?;
+            state.efi_variables = boot_entry::variables_for(&disks, hardware.has_secure_boot).await?;
+        }
+        if self.dry_run {
+            return Ok(has_variables);
+        }
+        if let Firmware::Uefi { variables } = &mut hardware.firmware {
+            let content = state.efi_variables.unwrap_or_default();
+            *variables = images.store(pool, &format!("{name}.uefi"), UEFI_VARIABLES_LEN, content).await?;
         }
         if let Some(tpm) = &mut hardware.tpm {
             let content = state.tpm.as_deref().map(cairn_vm::encode_tpm_state).unwrap_or_default();
             *tpm = images.store(pool, &format!("{name}.tpm"), TPM_STATE_LEN, content).await?;
         }
-        Ok(())
+        Ok(has_variables)
     }
 
     fn name(&self, from: &Definition) -> anyhow::Result<VmName> {
         let own = from.name.as_deref().unwrap_or_default();
         let unusable = || invalid(format!("{own:?} cannot be the name of a VM here: choose one with --name"));
-        self.name.clone().or(own.parse().ok()).ok_or_else(unusable)
+        self.name.clone().or(VmName::like(own)).ok_or_else(unusable)
     }
 }
 
@@ -418,7 +469,14 @@ impl Action for Import {
             admin.require_node().await?;
         }
         let planned = async {
-            let mut to = Translation::new(&source.definition, new_hardware(admin).await?, &self.bridge)?;
+            let mut to =
+                Translation::new(&source.definition, new_hardware(admin).await?, &self.bridge, &self.dns)?;
+            let former = source
+                .definition
+                .name
+                .as_ref()
+                .filter(|former| self.name.is_none() && **former != name.to_string());
+            to.differences.extend(former.map(|former| format!("its name {former:?}")));
             let placeholder = ImageId { pool: pool.id(), name: name.to_string(), id: None };
             let drives = self.plan_drives(admin, name, &source.definition, &mut to, &placeholder).await?;
             self.check_identity(admin, name, &mut to).await?;
@@ -428,11 +486,10 @@ impl Action for Import {
         let (mut to, drives) = planned.await.with_context(|| format!("cannot import {origin}"))?;
         let uuid = to.hardware.uuid;
         let adopted: Vec<&Adoption> = drives.iter().filter_map(Drive::renamed).collect();
+        let mut images = NewImages::new(admin);
+        let filled = Box::pin(self.fill(admin, (name, &pool), source, &drives, &mut to, &mut images)).await;
+        let has_variables = images.keep_if(filled).await?;
         if !self.dry_run {
-            let mut images = NewImages::new(admin);
-            let filled =
-                Box::pin(self.fill(admin, (name, &pool), source, &drives, &mut to, &mut images)).await;
-            images.keep_if(filled).await?;
             images.keep_if(adoption::begin(admin, name, &adopted).await).await?;
             let create = VmCommand::Create {
                 vm: name.clone(),
@@ -466,7 +523,7 @@ impl Action for Import {
         plan.extend(
             drives
                 .iter()
-                .map(Drive::describe)
+                .map(|drive| drive.describe(has_variables))
                 .chain(hardware.net_slots().map(|(slot, net)| format!("net{slot}: {net}"))),
         );
         let list = |lines: &[String]| {

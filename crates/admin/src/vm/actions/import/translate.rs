@@ -2,14 +2,15 @@
 
 use crate::vm::actions::guest::parse_keys;
 use crate::vm::first_boot;
-use anyhow::Context as _;
+use anyhow::{bail, ensure};
 use cairn_files::vm::{self as foreign, Chipset, Definition, Network, Nic};
 use cairn_mon_api::Hardware;
-use cairn_mon_api::guest::{Address, DNS_MAX, Init};
+use cairn_mon_api::guest::{Address, DNS_MAX, Dynamic, Init, SEARCH_MAX, is_domain};
 use cairn_mon_api::hardware::{
     Bus, CpuModel, Link, Mac, MachineType, NETS_MAX, NOTES_LEN_MAX, Net, NetModel, Os, START_DELAY_S_MAX,
     TAGS_MAX, parse_tag,
 };
+use std::net::IpAddr;
 
 /// Proxmox has `net0` at PCI address 18, which is that of this slot. Linux names the card after it: `ens18`.
 const PROXMOX_FIRST_SLOT: u8 = 2;
@@ -33,6 +34,40 @@ impl From<String> for BridgeChoice {
     }
 }
 
+/// The name by which `--bridge` knows a network.
+fn name_of(network: &Network) -> &str {
+    match network {
+        Network::Nat => "nat",
+        Network::Bridge(name) | Network::Named(name) => name,
+    }
+}
+
+/// The name servers of this machine that a guest can reach, and its search domains.
+fn resolver() -> (Vec<IpAddr>, Vec<String>) {
+    // The second has the servers behind systemd's own.
+    for path in ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"] {
+        let text = cairn_files::text::decode_lossy(&std::fs::read(path).unwrap_or_default());
+        let (mut servers, mut domains) = (Vec::new(), Vec::new());
+        for line in text.lines() {
+            match line.split(['#', ';']).next().unwrap_or_default().split_whitespace().collect::<Vec<_>>()[..]
+            {
+                ["nameserver", server, ..] => {
+                    servers.extend(server.parse().ok().filter(|ip: &IpAddr| !ip.is_loopback()))
+                }
+                ["search" | "domain", ref names @ ..] => {
+                    domains =
+                        names.iter().filter(|name| **name != ".").map(|name| (*name).to_owned()).collect()
+                }
+                _ => {}
+            }
+        }
+        if !servers.is_empty() {
+            return (servers, domains);
+        }
+    }
+    Default::default()
+}
+
 pub struct Translation {
     pub hardware: Hardware,
     /// What is left out or changed, in words.
@@ -45,9 +80,10 @@ impl Translation {
         from: &Definition,
         hardware: Hardware,
         bridges: &[BridgeChoice],
+        dns: &[IpAddr],
     ) -> anyhow::Result<Translation> {
         for old in bridges.iter().filter_map(|it| it.from.as_ref()) {
-            let has_it = |nic: &Nic| matches!(&nic.network, Network::Bridge(name) | Network::Named(name) if name == old);
+            let has_it = |nic: &Nic| name_of(&nic.network) == old;
             // One list of bridges may serve many VMs.
             if !from.nics.iter().any(has_it) {
                 crate::progress::note(&format!(
@@ -60,13 +96,30 @@ impl Translation {
         it.labels(from);
         let mut init = Init::default();
         for nic in &from.nics {
-            if let Some(mac) = it.card(from, nic, bridges)? {
-                init.addresses
-                    .extend(nic.addresses.iter().map(|&(ip, prefix)| (mac, Address { ip, prefix })));
+            let mac = it.card(from, nic, bridges)?;
+            init.addresses.extend(nic.addresses.iter().map(|&(ip, prefix)| (mac, Address { ip, prefix })));
+            it.dynamic(from, nic, mac, &mut init);
+        }
+        it.guest(from, init, dns)?;
+        Ok(it)
+    }
+
+    fn dynamic(&mut self, from: &Definition, nic: &Nic, mac: Mac, init: &mut Init) {
+        let mut ways = Vec::new();
+        for way in &nic.dynamic {
+            match way {
+                foreign::Dynamic::Dhcp4 => ways.push(Dynamic::Dhcp4),
+                foreign::Dynamic::Dhcp6 if from.is_container => {
+                    self.differences.push(format!("DHCPv6 of {}", nic.key))
+                }
+                foreign::Dynamic::Dhcp6 => ways.push(Dynamic::Dhcp6),
+                foreign::Dynamic::Slaac => ways.push(Dynamic::Slaac),
             }
         }
-        it.guest(from, init);
-        Ok(it)
+        if (from.has_cloud_init || from.is_container) && ways.is_empty() && nic.addresses.is_empty() {
+            self.differences.push(format!("{} has no address in the definition, and uses DHCP", nic.key));
+        }
+        init.set_dynamic(mac, &ways);
     }
 
     fn machine(&mut self, from: &Definition) {
@@ -92,6 +145,13 @@ impl Translation {
             hardware.has_secure_boot = from.chipset == Chipset::Q35;
             differences
                 .extend((!hardware.has_secure_boot).then(|| "Secure Boot, which needs q35".to_owned()));
+        }
+        if from.os == foreign::Os::Windows
+            && from.disks.iter().any(|disk| disk.kind == foreign::DiskKind::TpmState)
+        {
+            differences.push(
+                "the firmware, so BitLocker asks for its recovery key unless it is suspended".to_owned(),
+            );
         }
         match from.cpu_model.as_deref() {
             Some("host" | "host-passthrough") => hardware.cpu = CpuModel::Host,
@@ -126,31 +186,21 @@ impl Translation {
         );
     }
 
-    fn card(
-        &mut self,
-        from: &Definition,
-        nic: &Nic,
-        bridges: &[BridgeChoice],
-    ) -> anyhow::Result<Option<Mac>> {
+    fn card(&mut self, from: &Definition, nic: &Nic, bridges: &[BridgeChoice]) -> anyhow::Result<Mac> {
         let (Translation { hardware, differences }, key) = (self, &nic.key);
-        if nic.is_disconnected {
-            differences.push(format!("{key}, which is disconnected"));
-            return Ok(None);
-        }
-        let chosen = |name: Option<&String>| {
-            bridges.iter().find(|it| it.from.as_ref() == name).map(|it| it.to.clone())
-        };
-        let link = match &nic.network {
-            Network::Nat => Link::User { forwards: Vec::new() },
-            Network::Bridge(name) => {
-                chosen(Some(name)).or(chosen(None)).unwrap_or(Link::Bridge(name.clone()))
+        let chosen =
+            |name: Option<&str>| bridges.iter().find(|it| it.from.as_deref() == name).map(|it| it.to.clone());
+        let link = match (chosen(Some(name_of(&nic.network))).or(chosen(None)), &nic.network) {
+            (Some(link), _) => link,
+            (None, Network::Bridge(name)) => Link::Bridge(name.clone()),
+            (None, Network::Named(name)) if !nic.is_disconnected => {
+                bail!("{key} is in the network {name:?}: choose its bridge with --bridge")
             }
-            Network::Named(name) => chosen(Some(name)).or(chosen(None)).with_context(|| {
-                format!("{key} is in the network {name:?}: choose its bridge with --bridge")
-            })?,
+            (None, _) => Link::User { forwards: Vec::new() },
         };
         let is_virtio = from.is_container || nic.model.starts_with("virtio");
         let mut net = Net::new(nic.mac.map_or_else(|| Mac::from_random(cairn_net::random_u64()), Mac), link);
+        net.is_disconnected = nic.is_disconnected;
         net.model = if is_virtio { NetModel::Virtio } else { NetModel::E1000 };
         (net.vlan, net.mtu) = (nic.vlan.filter(|_| net.bridge().is_some()), nic.mtu.filter(|_| is_virtio));
         let number = key
@@ -176,16 +226,17 @@ impl Translation {
             Some(slot) => hardware.set_net(slot, Some(net)),
             None => drop(hardware.add_net(net)?),
         }
-        Ok(Some(mac))
+        Ok(mac)
     }
 
-    fn guest(&mut self, from: &Definition, mut init: Init) {
+    fn guest(&mut self, from: &Definition, mut init: Init, dns: &[IpAddr]) -> anyhow::Result<()> {
         let Translation { hardware, differences } = self;
         hardware.unbooted_at = first_boot::BOOTED;
         hardware.cloud_init.is_on_usb = hardware.os != Os::Linux;
         hardware.cloud_init.is_in_service = true;
         if !from.has_cloud_init && !from.is_container {
-            return;
+            ensure!(dns.is_empty(), "it has no cloud-init, so --dns would have no effect");
+            return Ok(());
         }
         for gateway in from.nics.iter().flat_map(|nic| &nic.gateways) {
             if init.card_to(*gateway).is_some()
@@ -196,9 +247,43 @@ impl Translation {
                 differences.push(format!("gateway {gateway}"))
             }
         }
-        init.dns = from.dns.iter().copied().take(DNS_MAX).collect();
-        differences.extend(from.dns.iter().skip(DNS_MAX).map(|server| format!("DNS server {server}")));
-        differences.extend(from.search_domains.iter().map(|domain| format!("search domain {domain}")));
+        let (mut servers, mut domains) =
+            (if dns.is_empty() { from.dns.clone() } else { dns.to_vec() }, from.search_domains.clone());
+        let has_dhcp = hardware
+            .nets
+            .iter()
+            .any(|net| !net.is_disconnected && init.dynamic_of(net.mac).contains(&Dynamic::Dhcp4));
+        if !init.addresses.is_empty() && !has_dhcp {
+            let (own_servers, own_domains) = resolver();
+            if servers.is_empty() {
+                ensure!(
+                    !own_servers.is_empty(),
+                    "it had the name servers of its host, and this machine has none for it: name one with --dns"
+                );
+                let shown: Vec<_> = own_servers.iter().map(IpAddr::to_string).collect();
+                differences.push(format!(
+                    "it had the name servers of its host, and gets those of this machine: {}",
+                    shown.join(", ")
+                ));
+                servers = own_servers;
+            }
+            if domains.is_empty() && !own_domains.is_empty() {
+                differences.push(format!(
+                    "it had the search domains of its host, and gets those of this machine: {}",
+                    own_domains.join(", ")
+                ));
+                domains = own_domains;
+            }
+        }
+        init.dns = servers.iter().copied().take(DNS_MAX).collect();
+        differences.extend(servers.iter().skip(DNS_MAX).map(|server| format!("DNS server {server}")));
+        for domain in domains {
+            if is_domain(&domain) && init.search.len() < SEARCH_MAX && !init.dns.is_empty() {
+                init.search.push(domain);
+            } else {
+                differences.push(format!("search domain {domain}"));
+            }
+        }
         for key in &from.ssh_keys {
             match parse_keys(key) {
                 Ok(keys) => init.ssh_keys.extend(keys),
@@ -207,6 +292,7 @@ impl Translation {
         }
         (hardware.cloud_init.user, hardware.cloud_init.skips_user_data) = (from.user.clone(), true);
         hardware.guest.init = Some(init);
+        Ok(())
     }
 
     /// The controller of a disk. Nearly every guest has a driver for SATA.

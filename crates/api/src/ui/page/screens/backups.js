@@ -81,7 +81,7 @@ function jobs(targets, { me, vms }) {
   const all = watch('backup-jobs', RESULTS_MS) ?? [];
   const rows = all.map((job) => {
     const { id, target, tag, every_ms, at: time, keep } = job;
-    const which = tag ? `VMs with tag ${tag}` : 'all VMs';
+    const which = job.images ?? (tag ? `VMs with tag ${tag}` : 'all VMs');
     const what = id ? `job ${id}` : `the job for ${which} in ${target}`;
     /** @type {(command: string, options?: Values) => import('../action.js').Call} */
     const call = (command, options) => (id ? [command, { job: id }, options] : [command, {}, { tag, target, ...options }]);
@@ -178,12 +178,18 @@ function list(title, all, gap, { me, vms }, tools) {
     const { id: backup, target } = it;
     const name = it.vm_now ?? it.vm;
     const what = `backup ${backup} of ${name}`;
+    const isOfImages = name.includes('/');
+    const restoreImages = () => confirm({
+      title: `Restore ${what}`, verb: 'Restore', note: `It makes new images. A name that is taken gets a number. ${GOES_ON}`,
+      call: () => ['backup restore', { name }, { backup, target }], done: 'The images are restored',
+    });
     return [
-      moment(it.created_ms), it.vm_now ? linkTo('vm', name) : `${name} (${it.uuid.slice(0, 8)}, gone)`, target, bytes(it.size), bytes(it.stored),
+      moment(it.created_ms), it.vm_now ? linkTo('vm', name) : name + (isOfImages ? '' : ` (${it.uuid.slice(0, 8)}, gone)`),
+      target, bytes(it.size), bytes(it.stored),
       it.problem ? badge(['damaged', 'bad']) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']),
       remark(it.problem ?? it.note) ?? (it.job_id ? `job ${it.job_id}` : (it.scheduled && 'scheduled') || null),
       may(me, `/vms/${name}`) && [
-        may(me, '/vms') && button('Restore', () => restore(it, existing, me), what),
+        may(me, '/vms') && button('Restore', isOfImages ? restoreImages : () => restore(it, existing, me), what),
         button('Verify', () => confirm({
           title: `Verify ${what}`, verb: 'Verify', note: `All of its data is read and compared with its checksums. ${GOES_ON}`,
           call: () => ['backup verify', { name }, { backup, target }], done: 'The backup is intact',
