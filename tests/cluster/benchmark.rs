@@ -106,5 +106,12 @@ fn a_report_measures_in_its_own_pools_and_spares_the_data_of_others() {
         assert!(!page.contains(impossible), "{impossible}");
     }
     assert_eq!(pools(), 1);
-    assert!(cluster.ok(&["config", "get", "recovery_priority"]).contains("clients"));
+    let options = cluster.json(&["config", "ls"]);
+    assert!(
+        options
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["option"] == "recovery_priority" && it["value"] == "clients")
+    );
 }

@@ -84,8 +84,8 @@ fn a_load_elsewhere_survives_a_machine_and_its_cables() {
         [first, second].into_iter().for_each(|to| third.mute(Network::Cluster, to, is_cut));
     });
     first.log_tells(&[
-        "n2 is down",
-        "n2 is up",
+        "osd.1 is down",
+        "osd.1 is up",
         "on the cluster network",
         "on the public network",
         "is resolved",
@@ -114,8 +114,7 @@ fn a_load_elsewhere_survives_a_machine_without_power() {
         third.wait_for_health(&format!("{} does not answer", lost.name));
         lost.switch_on();
         third.wait_for("all is clean again", |status| is_clean(status) && quorum(status) == 3);
-        let [down, up] = ["down", "up"].map(|state| format!("{} is {state} since", lost.name));
-        third.log_tells(&[&down, &up, "the cluster is now HEALTH_OK"]);
+        third.log_tells(&[&format!("host={}) is down", lost.name), "OSD_DOWN is resolved", "HEALTH_OK"]);
     }
     load.stop().blocks.verify(&served.socket);
 }

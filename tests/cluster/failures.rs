@@ -46,7 +46,7 @@ impl Scene {
     /// waits until it is back.
     #[track_caller]
     fn survive(&self, name: &str, act: &str, undo: &str) {
-        let before = self.recovered();
+        let (before, was_leader) = (self.recovered(), monitors(&self.cluster).0 == name);
         self.load.longest_gap();
         let begun = Instant::now();
         self.cluster.ok(&["dev", act, name]);
@@ -54,6 +54,15 @@ impl Scene {
         let missed = begun.elapsed();
         self.load.wait_for_answers(300, SOON);
         let out = self.load.longest_gap();
+        let (went, came) = match name.split_once('.').unwrap().0 {
+            "mon" => (" is out of the quorum: ", format!("{name} is no longer missing")),
+            "mgr" => (" is silent or cut off", String::new()),
+            _ => (" is down (", format!("{name} is up")),
+        };
+        self.cluster.log_tells(&[&format!("{name}{went}")]);
+        if was_leader {
+            self.cluster.log_tells(&[&format!("{name} has resigned, or no longer answers")]);
+        }
 
         let begun = Instant::now();
         self.cluster.ok(&["dev", undo, name]);
@@ -66,11 +75,6 @@ impl Scene {
         report_time(&format!("{act} {name}: no answer"), out);
         report_time(&format!("{undo} {name}: until all is clean"), back);
         report_time(&format!("{undo} {name}: no answer"), again);
-        let (went, came) = match name.split_once('.').unwrap().0 {
-            "mon" => (" is out of the quorum: ", format!("{name} is no longer missing")),
-            "mgr" => (" is silent or cut off", String::new()),
-            _ => (" is down (", format!("{name} is up")),
-        };
         self.cluster.log_tells(&[&format!("{name}{went}"), &came]);
         assert!(copied <= CHANGED_OBJECTS_MAX, "{copied} objects were copied");
     }

@@ -70,7 +70,8 @@ fn serves_on(hosts: &Hosts, what: &str, fault: impl Fn(&Host, &Host, &Host) -> O
     all.iter().for_each(Host::repair_network);
     client.wait_for("the cluster heals by itself", is_healthy);
     if let Some(words) = &words {
-        client.log_tells(&[" is down (", words, "is kept down", " is up (", "the cluster is now HEALTH_OK"]);
+        client.log_tells(&[words, "NETWORK_FAULT is resolved"]);
+        client.log_tells(&[" is down (", " is up (", "the cluster is now HEALTH_OK"]);
     }
     load.stop().blocks.verify(&served.socket);
 }

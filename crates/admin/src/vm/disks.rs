@@ -38,6 +38,9 @@ impl FromStr for Name {
 
     fn from_str(text: &str) -> Result<Name, String> {
         match text.strip_prefix(GROUP) {
+            _ if text.starts_with(['-', '.']) || text.split('/').any(|part| part == "..") => {
+                Err("must be a VM, POOL/IMAGE or group:POOL/GROUP, and not a path".to_owned())
+            }
             Some(group) => group.parse().map(Name::Group),
             None if text.contains('/') => text.parse().map(Name::Image),
             None => text.parse().map(Name::Vm).map_err(|why| why.to_string()),
@@ -109,6 +112,7 @@ impl DiskSet {
                 images.push(Found { pool, name, id });
             }
         }
+        images.sort_by(|one, other| one.name.cmp(&other.name));
         let name = Name::Group(ImageName { pool: pool.pool_name().to_owned(), image: group.name });
         DiskSet::new(name, pool, &group.id, images).await
     }

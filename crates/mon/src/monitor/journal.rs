@@ -43,7 +43,9 @@ impl Monitor {
         } else if leaderless_ms >= ELECTION_MAX_MS {
             (Importance::Error, format!("it had no quorum for {}", duration(leaderless_ms)))
         } else {
-            (Importance::Info, "the last leader has resigned, or no longer answers".to_owned())
+            let last = self.last_leader.and_then(|id| state.mon_map().name_of(id));
+            let last = last.map_or("the last leader".to_owned(), |name| format!("mon.{name}"));
+            (Importance::Info, format!("{last} has resigned, or no longer answers"))
         };
         let importance = if state.version() == 0 { Importance::Info } else { importance };
         let why = if state.version() == 0 { "the cluster is new" } else { &why };

@@ -179,6 +179,8 @@ pub struct Monitor {
     probing: BTreeSet<ProbeTarget>,
     started: Steady,
     leaderless_since: Option<Steady>,
+    /// The last other monitor that was known to lead.
+    last_leader: Option<MonId>,
     /// The first and last time in a row at which the leader showed that it does not hear this monitor.
     unheard: Option<(Steady, Steady)>,
     may_resign_at: Steady,
@@ -224,6 +226,10 @@ impl Core for Monitor {
         }
         let since = self.leaderless_since.unwrap_or(self.now.steady);
         self.leaderless_since = self.node.leader().is_none().then_some(since);
+        if self.lead.is_some() {
+            self.last_leader = None;
+        }
+        self.last_leader = self.node.leader().filter(|id| *id != self.node.id()).or(self.last_leader);
         self.announce_map(out);
         self.announce_addr(out);
         self.send_builds(out);
@@ -286,6 +292,7 @@ impl Monitor {
             probing: BTreeSet::new(),
             started: now.steady,
             leaderless_since: Some(now.steady),
+            last_leader: None,
             unheard: None,
             may_resign_at: now.steady,
             builds: Builds::default(),
