@@ -135,7 +135,7 @@ test('what somebody does is left alone while figures change', async () => {
     await filter.fill('disk-1');
     await row(page, 'vms/disk-2').waitFor({ state: 'detached' });
     const state = () => page.evaluate(() => ({
-      rows: document.querySelectorAll('tr').length,
+      rows: document.querySelectorAll('[aria-label="Images"] tr').length,
       scrolled: scrollY,
       text: /** @type {HTMLInputElement} */ (document.activeElement).value,
       selected: /** @type {HTMLInputElement} */ (document.activeElement).selectionStart,

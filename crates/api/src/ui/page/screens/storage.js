@@ -41,7 +41,6 @@ export function storage({ me, status, pools, df: slow }) {
         changes(name) ? [may(me, '/pools') && [button('Edit', () => editPool(pools[index]), name), button('Coding', () => editCoding(pools[index]), name)],
           button('Limits', () => editLimits(name), name), button('Remove', () => removePool(name), name)] : '']),
       'There are none.'),
-    busiestImages(BUSIEST_MAX),
     watched('images', SLOW_MS, (images) => table('Images', ['Name', 'Type', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
       images.map((/** @type {any} */ image) => {
         if (image.failure) return [`${image.pool}/*`, null, null, null, state(image.failure, false), null, ''];
@@ -55,6 +54,8 @@ export function storage({ me, status, pools, df: slow }) {
           changes(image.pool) && !vms.length ? [button('Resize', () => resize(image), name), button('Remove', () => removeImage(image), name)] : ''];
       }),
       'There are none.')),
+    // Its rows come and go, which would move anything below it.
+    busiestImages(BUSIEST_MAX),
   ];
 }
 
