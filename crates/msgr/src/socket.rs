@@ -4,6 +4,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use cairn_ceph::Message;
 use cairn_ceph::connection::{Received, Receiver, Sender};
 use cairn_net::ClientPlace;
+use cairn_net::polling::{self, Medium};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -183,7 +184,7 @@ impl Inbound {
         tokio::select! {
             biased;
             read = self.socket.read_buf(&mut self.input) => match read {
-                Ok(1..) => self.heard = Instant::now(),
+                Ok(1..) => self.heard = polling::heard(Medium::Socket),
                 _ => self.outbound.close(),
             },
             () = self.outbound.closed() => {}

@@ -43,6 +43,8 @@ pub struct Config {
     pub identity: Identity,
     /// Transport protocol.
     pub carrier: Carrier,
+    /// Whether a client and an OSD of the same machine may move their client lane from TCP to shared memory.
+    pub shares_memory: bool,
     /// Addresses to listen on; with port 0 the system chooses a port. `None` for an endpoint that only connects.
     pub listen: Option<SocketAddrs>,
     /// Incarnation of this process: larger after every start. Peers receive it.
@@ -64,6 +66,7 @@ impl Config {
         Config {
             identity,
             carrier,
+            shares_memory: true,
             listen,
             incarnation: 0,
             host: host_name(),

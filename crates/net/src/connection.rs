@@ -52,6 +52,7 @@ pub(crate) struct Shared {
     peer: Peer,
     build: Build,
     carrier: Carrier,
+    shares_memory: bool,
     /// A keep-alive that fills a packet. On a path that drops such packets, it ends the connection as a cut would.
     padded: Option<Frame>,
     queues: [Option<SendQueue>; Lane::ALL.len()],
@@ -133,6 +134,11 @@ impl Connection {
     /// Transport protocol of the connection.
     pub fn carrier(&self) -> Carrier {
         self.shared.carrier
+    }
+
+    /// Whether the client lane is in shared memory.
+    pub fn shares_memory(&self) -> bool {
+        self.shared.shares_memory
     }
 
     /// Returns whether both handles belong to the same connection.
@@ -238,6 +244,7 @@ pub(crate) fn start(
             peer,
             build: lanes.first().map_or_else(Build::untold, |ready| ready.rest.build.clone()),
             carrier: if quic.is_some() { Carrier::Quic } else { Carrier::Tcp },
+            shares_memory: lanes.iter().any(|ready| ready.stream.is_memory()),
             padded: padded.clone(),
             queues,
             heard: AtomicBool::new(true),

@@ -7,6 +7,7 @@
 use crate::carrier::Stream;
 use crate::connection::Connection;
 use crate::error::CloseReason;
+use crate::polling::{self, Medium};
 use crate::queue::{SendQueue, Taken};
 use crate::receive::Sink;
 use crate::stall::StallWatch;
@@ -23,6 +24,8 @@ const WRITE_BATCH_LEN: usize = 256 << 10;
 /// Segments of up to this size in bytes are copied behind the frame's header. Longer ones are written without
 /// copying. TLS copies what comes in pieces to records of 16 KiB, so one piece is cheaper.
 const COPY_LEN_MAX: usize = 16 << 10;
+/// The same for shared memory, which takes pieces as they are.
+const MEMORY_COPY_LEN_MAX: usize = 1 << 10;
 /// Number of reads before replies are written. It bounds how long the first reply waits for the others.
 const READS_MAX: usize = 4;
 /// Number of rounds of reading and writing before the task yields to others on the thread.
@@ -154,6 +157,9 @@ impl LaneTask {
             }
             Poll::Ready(_) => {
                 self.connection.shared().heard();
+                if self.lane == Lane::Client && !self.stream.is_memory() {
+                    polling::heard(Medium::Socket);
+                }
                 // This task sends the handler's replies when all frames are handled.
                 self.queue().stay_awake();
                 self.hand_over(cx)?;
@@ -301,8 +307,9 @@ impl LaneTask {
     fn encode(&mut self, frame: &Frame) {
         frame.encode_head(self.lane, self.sequence, &mut self.scratch);
         self.sequence += 1;
+        let copy_len_max = if self.stream.is_memory() { MEMORY_COPY_LEN_MAX } else { COPY_LEN_MAX };
         for segment in frame.payload().segments() {
-            if segment.data().len() <= COPY_LEN_MAX {
+            if segment.data().len() <= copy_len_max {
                 self.scratch.extend_from_slice(segment.data());
             } else {
                 self.out.push_back(self.scratch.split().freeze());

@@ -6,7 +6,8 @@
 //! to peers and accepts connections from them. Both sides always authenticate each other. A [`Connection`]
 //! has up to three [lanes](cairn_wire::Lane) that carry [frames](cairn_wire::Frame). Each lane is ordered and
 //! has its own bounded send queue. Received frames go to a [`Handler`] on the reading task or to a bounded
-//! channel. TCP with TLS 1.3 and QUIC are available behind the same interface ([`Carrier`]).
+//! channel. TCP with TLS 1.3 and QUIC are available behind the same interface ([`Carrier`]). A client and an
+//! OSD of the same machine move their data to shared memory by themselves.
 //!
 //! `docs/internals/format/wire.md` describes the wire format. [`clock`] has the time for the drivers of cores.
 
@@ -21,6 +22,7 @@ mod endpoint;
 mod error;
 mod lane;
 pub mod pki;
+pub mod polling;
 mod probe;
 mod queue;
 mod race;

@@ -1,7 +1,7 @@
-//! Behaviour required of both carriers, over loopback. Each test runs once for each carrier.
+//! Behaviour required of all carriers, over loopback. Each test runs once for each carrier.
 
-use crate::both_carriers;
 use crate::common::*;
+use crate::each_carrier;
 use cairn_net::{
     BindError, CloseReason, ConnectError, Delivery, Endpoint, Expect, PeerRefusal, Receive, SendError,
     SpeedError, TrySendError, pki::AuthError,
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-both_carriers! {
+each_carrier! {
     async fn an_echo_comes_back_with_its_payload(net: Net) {
         let (server, addr) = net.echo_server("osd.0").await;
         let client = net.endpoint("client.admin", None).await;
@@ -21,7 +21,7 @@ both_carriers! {
         let expect = entity("osd.0");
         let connection = client.connect(addr, &expect, LaneSet::CLIENT, receive).await.unwrap();
         assert_eq!(connection.peer().name, name("osd.0"));
-        assert_eq!(connection.carrier(), net.carrier);
+        assert_eq!((connection.carrier(), connection.shares_memory()), (net.carrier, net.shares_memory));
         for (tid, len) in [(1, 0), (2, 1), (3, 4096), (4, 5000), (5, 1 << 20), (6, 16 << 20)] {
             let sent = echo(tid, true, len);
             connection.send(Lane::Client, sent.clone()).await.unwrap();
@@ -47,7 +47,7 @@ both_carriers! {
 
     async fn frames_of_a_lane_stay_in_order(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (receive, mut inbox) = channel(4);
         let (connection, _peer) = net.pair(&client, &server, LaneSet::ALL, ignore(), receive).await;
         const FRAMES: u64 = 600;
@@ -70,7 +70,7 @@ both_carriers! {
 
     async fn a_lane_that_is_not_read_stops_its_sender_and_no_other_lane(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let gate = Arc::new(Gate::default());
         let (connection, _peer) =
             net.pair(&client, &server, LaneSet::ALL, ignore(), Receive::Handler(gate.clone())).await;
@@ -97,7 +97,7 @@ both_carriers! {
 
     async fn a_full_channel_holds_the_peer_back(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (receive, mut inbox) = channel(1);
         let (connection, _peer) = net.pair(&client, &server, LaneSet::CLIENT, ignore(), receive).await;
         let sender = connection.clone();
@@ -116,7 +116,7 @@ both_carriers! {
 
     async fn a_close_delivers_what_is_queued_and_tells_both_sides(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (receive, mut inbox) = channel(4);
         let (connection, peer) = net.pair(&client, &server, LaneSet::ALL, ignore(), receive).await;
         for tid in 0..40 {
@@ -135,7 +135,7 @@ both_carriers! {
 
     async fn closing_an_endpoint_closes_its_connections(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (connection, _peer) = net.pair(&client, &server, LaneSet::ALL, ignore(), ignore()).await;
         let addr = server.local_addr().unwrap();
         server.close().await;
@@ -148,7 +148,7 @@ both_carriers! {
 
     async fn an_aborted_connection_is_lost_to_the_peer(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (connection, peer) = net.pair(&client, &server, LaneSet::ALL, ignore(), ignore()).await;
         connection.abort();
         assert!(matches!(connection.closed().await, CloseReason::Aborted));
@@ -264,7 +264,7 @@ both_carriers! {
             fn on_closed(&self, _: &cairn_net::Connection, _: &CloseReason) {}
         }
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (other, other_peer) = net.pair(&client, &server, LaneSet::CLIENT, ignore(), ignore()).await;
         // Repeated, because the peer closes the other lanes in response, and that must never be reported as
         // the cause.
@@ -281,7 +281,7 @@ both_carriers! {
 
     async fn a_dropped_receiver_ends_the_connection(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (receive, inbox) = channel(1);
         drop(inbox);
         let (connection, peer) = net.pair(&client, &server, LaneSet::CLIENT, ignore(), receive).await;
@@ -292,7 +292,7 @@ both_carriers! {
 
     async fn an_idle_connection_lives_on_keep_alives(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (connection, peer) = net.pair(&client, &server, LaneSet::ALL, ignore(), ignore()).await;
         tokio::time::sleep(net.tuning.keep_alive_interval * (3 * net.tuning.silent_intervals_max)).await;
         assert!(connection.close_reason().is_none() && peer.close_reason().is_none());
@@ -300,7 +300,7 @@ both_carriers! {
 
     async fn a_lane_that_was_not_asked_for_takes_nothing(net: Net) {
         let server = net.listening("osd.0").await;
-        let client = net.endpoint("osd.1", None).await;
+        let client = net.endpoint("client.admin", None).await;
         let (connection, _peer) = net.pair(&client, &server, LaneSet::CONTROL, ignore(), ignore()).await;
         let error = connection.send(Lane::Recovery, echo(1, false, 1)).await.unwrap_err();
         assert!(matches!(error, SendError::NoLane(Lane::Recovery)));

@@ -11,8 +11,9 @@ use cairn_types::{Build, EntityName, Fsid, HostName, Level};
 pub const PROTOCOL_MIN: u32 = 3;
 /// Newest protocol version that this code supports. Messages grow by levels, which do not change it.
 pub const PROTOCOL_MAX: u32 = 3;
-/// Feature bits that this code supports. None is defined yet.
-pub const FEATURES: u64 = 0;
+/// Feature bit. In a hello it invites the accepting side to bring shared memory for the client lane, and in a welcome it
+/// tells that it has.
+pub const SHARED_MEMORY: u64 = 1;
 
 /// Maximum length of the body of a handshake message, in bytes.
 pub const HANDSHAKE_BODY_LEN_MAX: usize = 1024;
@@ -392,7 +393,7 @@ impl Offer {
         Offer {
             version_min: PROTOCOL_MIN,
             version_max: PROTOCOL_MAX,
-            features: FEATURES,
+            features: 0,
             required: 0,
             fsid,
             name,

@@ -4,7 +4,7 @@ mod recorded;
 
 use bytes::{Bytes, BytesMut};
 use cairn_types::{EntityName, Fsid};
-use cairn_wire::handshake::{FEATURES, Handshake, Hello, Offer, Refusal, RefusalCode, Welcome};
+use cairn_wire::handshake::{Handshake, Hello, Offer, Refusal, RefusalCode, Welcome};
 use cairn_wire::registry::KINDS;
 use cairn_wire::{Echo, Frame, FrameDecoder, KeepAlive, Lane, LaneSet, Payload, RequestId, Segment};
 use recorded::compare;
@@ -32,7 +32,7 @@ fn handshakes_encode_as_frozen() {
     let offer = Offer {
         version_min: 1,
         version_max: 3,
-        features: FEATURES | 0x10,
+        features: 0x10,
         required: 0x20,
         fsid: fsid(),
         name: name("osd.12"),

@@ -13,6 +13,7 @@ use super::transmit::{self, Answer, Command, Failure, Request, Session, put_answ
 use crate::block::{BlockDevice, IoError};
 use bytes::{Buf, Bytes, BytesMut};
 use cairn_net::pki::{self, TlsAcceptError};
+use cairn_net::polling::{self, Medium};
 use cairn_net::{Expect, Identity, PeerId};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -396,7 +397,7 @@ async fn transmission<D: BlockDevice, S: AsyncRead + AsyncWrite + Unpin>(
             read = reader.read_buf(&mut input), if reading => match read {
                 // The client may have closed only its sending direction and still wait for replies.
                 Ok(0) => intake = Intake::Closed,
-                Ok(_) => {}
+                Ok(_) => _ = polling::heard(Medium::Socket),
                 Err(error) => {
                     intake = Intake::Closed;
                     broken = Some(error.into());

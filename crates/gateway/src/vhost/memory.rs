@@ -6,10 +6,13 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
 use vm_memory::bitmap::{Bitmap, RefSlice, WithBitmapSlice};
 use vm_memory::mmap::MmapRegionBuilder;
-use vm_memory::{FileOffset, GuestAddress, GuestMemoryMmap, GuestRegionMmap, MmapRegion, VolatileMemory};
+use vm_memory::{
+    FileOffset, GuestAddress, GuestMemoryMmap, GuestMemoryRegion, GuestRegionMmap, MemoryRegionAddress,
+    MmapRegion, VolatileMemory,
+};
 
 /// Regions of a guest. Each takes a file descriptor.
 pub const REGIONS_MAX: usize = 256;
@@ -177,6 +180,16 @@ impl Memory {
         // They are sorted and disjoint, so only an empty list is refused.
         self.ram =
             Ram::from_arc_regions(all.iter().map(|it| it.mapped.clone()).collect()).unwrap_or_default();
+    }
+
+    /// The region with an address of the guest, and the place in it.
+    pub fn region_at(
+        &self,
+        address: GuestAddress,
+    ) -> Option<(Weak<GuestRegionMmap<Pages>>, MemoryRegionAddress)> {
+        self.regions
+            .iter()
+            .find_map(|Region { mapped, .. }| Some((Arc::downgrade(mapped), mapped.to_region_addr(address)?)))
     }
 
     /// The guest's address for one of the frontend.

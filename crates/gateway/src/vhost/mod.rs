@@ -4,6 +4,7 @@
 //! specified at <https://www.qemu.org/docs/master/interop/vhost-user.html>, and the device in section 5.2 of
 //! virtio 1.2. `docs/guide/vhost.md` has the features and the limits.
 
+mod arrivals;
 mod buffers;
 mod config;
 mod engine;

@@ -3,6 +3,7 @@
 mod control;
 
 use crate::BlockDevice;
+use crate::vhost::arrivals::Arrivals;
 use crate::vhost::config::Options;
 use crate::vhost::engine::{Engine, Hold};
 use crate::vhost::inflight::Record;
@@ -33,6 +34,7 @@ struct Queue {
     layout: Layout,
     /// The guest's notifications. The frontend starts the queue by sending it.
     kick: Option<AsyncFd<File>>,
+    arrivals: Option<Arrivals>,
     /// Interrupts for the guest.
     call: Option<File>,
     is_enabled: bool,
@@ -146,6 +148,7 @@ impl<'a, D: BlockDevice> Session<'a, D> {
                 kicked.clear_ready();
             }
         }
+        self.queues.iter_mut().flat_map(|queue| &mut queue.arrivals).for_each(|arrivals| arrivals.watch(cx));
         let (ram, are_all_enabled) = (&self.memory.ram, self.features & PROTOCOL_FEATURES == 0);
         self.engine.poll(cx, ram, |queue| are_all_enabled || self.queues[queue].is_enabled);
         for (index, queue) in self.queues.iter().enumerate() {
@@ -169,6 +172,8 @@ impl<'a, D: BlockDevice> Session<'a, D> {
                 };
                 queue.layout.has_event_index = self.features & (1 << VIRTIO_RING_F_EVENT_IDX) != 0;
                 self.engine.start(index, Ring::start(queue.layout, record, &self.memory.ram));
+                let [_, _, available] = queue.layout.addresses;
+                queue.arrivals = available.and_then(|ring| Arrivals::of(ring, &self.memory));
                 (queue.is_running, self.has_run) = (true, true);
                 // The last one of the former server may be lost.
                 queue.interrupt();
@@ -180,7 +185,7 @@ impl<'a, D: BlockDevice> Session<'a, D> {
     fn stop(&mut self, index: usize) {
         let queue = &mut self.queues[index];
         queue.layout.base = self.engine.stop(index, &self.memory.ram).unwrap_or(queue.layout.base);
-        (queue.kick, queue.is_running) = (None, false);
+        (queue.kick, queue.arrivals, queue.is_running) = (None, None, false);
         if !self.queues.iter().any(|queue| queue.is_running) {
             // QEMU frees it without a message.
             self.memory.log.set(None);

@@ -1,5 +1,6 @@
-//! A common stream type for both carriers. Lanes do not depend on the carrier in any other way.
+//! A common stream type for all carriers. Lanes do not depend on the carrier in any other way.
 
+pub(crate) mod memory;
 pub(crate) mod quic;
 pub(crate) mod tcp;
 mod tls;
@@ -22,9 +23,23 @@ pub(crate) enum Stream {
     Tls(Box<tcp::TlsSocket>),
     /// A bidirectional stream of a QUIC connection.
     Quic(Box<quic::QuicStream>),
+    /// Shared memory, which has replaced a TCP connection within the machine.
+    Memory(Box<memory::MemoryStream>),
 }
 
 impl Stream {
+    /// Replaces the socket by shared memory.
+    pub(crate) fn move_to(&mut self, mut memory: memory::MemoryStream) {
+        if let Stream::Tls(socket) = self {
+            memory.place = socket.place.take();
+        }
+        *self = Stream::Memory(Box::new(memory));
+    }
+
+    pub(crate) fn is_memory(&self) -> bool {
+        matches!(self, Stream::Memory(_))
+    }
+
     /// Reads available bytes and appends them to `buf`, which grows if it holds no part of a large frame.
     /// Returns 0 at the end of the stream.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut BytesMut) -> Poll<io::Result<usize>> {
@@ -38,6 +53,7 @@ impl Stream {
                 }
             }
             Stream::Quic(stream) => stream.poll_read(cx, buf),
+            Stream::Memory(stream) => stream.poll_read(cx, buf),
         }
     }
 
@@ -50,6 +66,7 @@ impl Stream {
         match self {
             Stream::Tls(socket) => socket.stream.poll_write(cx, out),
             Stream::Quic(stream) => stream.poll_write(cx, out),
+            Stream::Memory(stream) => stream.poll_write(cx, out),
         }
     }
 
@@ -58,7 +75,7 @@ impl Stream {
         match self {
             Stream::Tls(socket) => socket.stream.poll_flush(cx),
             // The task of the QUIC connection sends by itself.
-            Stream::Quic(_) => Poll::Ready(Ok(())),
+            Stream::Quic(_) | Stream::Memory(_) => Poll::Ready(Ok(())),
         }
     }
 
@@ -67,6 +84,10 @@ impl Stream {
         match self {
             Stream::Tls(socket) => socket.stream.poll_shutdown(cx),
             Stream::Quic(stream) => stream.poll_shutdown(cx),
+            Stream::Memory(stream) => {
+                stream.shut_down();
+                Poll::Ready(Ok(()))
+            }
         }
     }
 
@@ -75,7 +96,7 @@ impl Stream {
         match self {
             Stream::Tls(socket) => socket.move_here(),
             // The task of the QUIC connection does the waiting.
-            Stream::Quic(_) => Ok(()),
+            Stream::Quic(_) | Stream::Memory(_) => Ok(()),
         }
     }
 
@@ -84,7 +105,7 @@ impl Stream {
     pub(crate) fn limit_unacknowledged(&mut self, time: Duration) -> io::Result<()> {
         match self {
             Stream::Tls(socket) => socket.limit_unacknowledged(time),
-            Stream::Quic(_) => Ok(()),
+            Stream::Quic(_) | Stream::Memory(_) => Ok(()),
         }
     }
 
@@ -92,7 +113,7 @@ impl Stream {
     pub(crate) fn path_segment_len(&mut self) -> Option<usize> {
         match self {
             Stream::Tls(socket) => socket.path_segment_len(),
-            Stream::Quic(_) => None,
+            Stream::Quic(_) | Stream::Memory(_) => None,
         }
     }
 
@@ -100,7 +121,7 @@ impl Stream {
     pub(crate) fn flight(&mut self) -> Option<tcp::Flight> {
         match self {
             Stream::Tls(socket) => tcp::Flight::of(socket.stream.socket_mut()).ok(),
-            Stream::Quic(_) => None,
+            Stream::Quic(_) | Stream::Memory(_) => None,
         }
     }
 

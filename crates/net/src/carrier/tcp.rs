@@ -60,7 +60,7 @@ impl Flight {
 pub(crate) struct TlsSocket {
     pub(super) stream: TlsStream<TcpStream>,
     /// Place of an accepted socket in the process-wide limit, held until the socket is closed.
-    place: Option<Place>,
+    pub(super) place: Option<Place>,
 }
 
 impl TlsSocket {

@@ -2,21 +2,23 @@
 
 use super::Core;
 use super::handshakes::{Handshakes, Place};
+use crate::carrier::memory::{self, MemoryStream};
 use crate::carrier::{Stream, quic, tcp};
 use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, Rest, start};
 use crate::error::CloseReason;
 use crate::pki::{PeerId, tls};
 use crate::receive::Receive;
 use crate::sockets::Sockets;
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use cairn_types::{Build, EntityName, HostName, KeyHash};
-use cairn_wire::LaneSet;
 use cairn_wire::handshake::{
-    Handshake, Hello, Offer, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, RefusalCode, Welcome,
+    Handshake, Hello, Offer, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, RefusalCode, SHARED_MEMORY, Welcome,
 };
+use cairn_wire::{Lane, LaneSet};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
@@ -91,6 +93,11 @@ impl Incoming {
         for lane in &mut self.lanes {
             lane.stream.move_here().map_err(CloseReason::of_io)?;
         }
+        let is_invited = self.hello.offer.features & SHARED_MEMORY != 0 && self.core.config.shares_memory;
+        let memory = is_invited.then(|| memory::setup::bring(&self.hello.connection).ok()).flatten();
+        if memory.is_some() {
+            self.welcome.features |= SHARED_MEMORY;
+        }
         let mut buf = BytesMut::new();
         Handshake::Welcome(self.welcome.clone()).encode_with_build(self.core.config.build.as_ref(), &mut buf);
         let bytes = buf.freeze();
@@ -98,7 +105,10 @@ impl Incoming {
             for lane in &mut self.lanes {
                 lane.stream.write_all(bytes.clone()).await?;
             }
-            Ok(())
+            match memory.zip(self.lanes.iter_mut().find(|ready| ready.lane == Lane::Client)) {
+                Some((memory, ready)) => move_if_confirmed(ready, memory).await,
+                None => Ok(()),
+            }
         };
         tokio::time::timeout(tuning.handshake_timeout, all)
             .await
@@ -122,6 +132,18 @@ impl Incoming {
         let streams = self.lanes.into_iter().map(|lane| lane.stream).collect();
         say_no(streams, refusal, self.core.config.tuning.handshake_timeout).await;
     }
+}
+
+/// Moves a lane to shared memory if the client's next byte says that it has taken that.
+async fn move_if_confirmed(ready: &mut ReadyLane, memory: MemoryStream) -> io::Result<()> {
+    let inbox = &mut ready.rest.inbox;
+    if inbox.is_empty() && ready.stream.read(inbox).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    if inbox.get_u8() == 1 {
+        ready.stream.move_to(memory);
+    }
+    Ok(())
 }
 
 /// Sends a refusal on every stream and waits, at most for `within`, until the peer has read it.

@@ -1,6 +1,7 @@
 //! The connecting side.
 
 use super::Core;
+use crate::carrier::memory::setup::Invitation;
 use crate::carrier::{Stream, quic, tcp};
 use crate::config::Carrier;
 use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, Rest, start};
@@ -10,10 +11,10 @@ use crate::probe::loses_large_packets;
 use crate::race::first_of;
 use crate::receive::Receive;
 use aws_lc_rs::rand::SecureRandom;
-use bytes::BytesMut;
-use cairn_types::{Build, SocketAddrs};
-use cairn_wire::LaneSet;
-use cairn_wire::handshake::{Handshake, Hello, Welcome};
+use bytes::{Bytes, BytesMut};
+use cairn_types::{Build, EntityKind, SocketAddrs};
+use cairn_wire::handshake::{Handshake, Hello, SHARED_MEMORY, Welcome};
+use cairn_wire::{Lane, LaneSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -136,11 +137,19 @@ pub(super) async fn connect_tcp(
     lanes: LaneSet,
     guard: &EndpointGuard,
 ) -> Result<(PeerId, Opened), ConnectError> {
-    let connection = draw_connection_id();
+    let (connection, mut offer) = (draw_connection_id(), core.offer.clone());
+    // Only the peer can tell whether it is on this machine: its address may lead elsewhere.
+    let is_for_data = lanes.contains(Lane::Client)
+        && offer.name.kind() != EntityKind::Osd
+        && expect.kind() == Some(EntityKind::Osd);
+    let invitation =
+        (core.config.shares_memory && is_for_data).then(|| Invitation::new(&connection).ok()).flatten();
+    if invitation.is_some() {
+        offer.features |= SHARED_MEMORY;
+    }
     let mut tasks = JoinSet::new();
     for lane in lanes.iter() {
-        let hello =
-            Hello { offer: core.offer.clone(), connection, lane, lanes, host: core.config.host.clone() };
+        let hello = Hello { offer: offer.clone(), connection, lane, lanes, host: core.config.host.clone() };
         let (core, expect) = (core.clone(), expect.clone());
         let open = async move { open_tcp(&core, addr, expect, hello).await };
         match &guard.background {
@@ -158,7 +167,23 @@ pub(super) async fn connect_tcp(
         }
         opened.push((ready, welcome));
     }
+    if let Some(invitation) = invitation
+        && let Some((ready, welcome)) = opened.iter_mut().find(|(ready, _)| ready.lane == Lane::Client)
+        && welcome.features & SHARED_MEMORY != 0
+    {
+        take_memory(invitation, &mut ready.stream).await.map_err(|_| ConnectError::Lost { addr })?;
+    }
     Ok((peer.expect("at least one lane"), opened))
+}
+
+/// Moves a lane to the memory that the peer has brought if that is possible, and tells the peer.
+async fn take_memory(invitation: Invitation, stream: &mut Stream) -> io::Result<()> {
+    let memory = invitation.take().inspect_err(|error| tracing::debug!(%error, "no shared memory"));
+    stream.write_all(Bytes::from(vec![u8::from(memory.is_ok())])).await?;
+    if let Ok(memory) = memory {
+        stream.move_to(memory);
+    }
+    Ok(())
 }
 
 pub(super) async fn open_tcp(

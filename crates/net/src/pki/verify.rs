@@ -26,6 +26,16 @@ pub enum Expect {
     Member,
 }
 
+impl Expect {
+    pub(crate) fn kind(&self) -> Option<EntityKind> {
+        match self {
+            Expect::Entity(name) => Some(name.kind()),
+            Expect::Kind(kind) => Some(*kind),
+            Expect::Member => None,
+        }
+    }
+}
+
 impl fmt::Display for Expect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -18,12 +18,13 @@ use tokio::sync::{Notify, mpsc};
 /// Timeout for operations that must succeed, long enough for a loaded machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Defines each test once for TCP and once for QUIC.
+/// Defines each test once for each carrier.
 #[macro_export]
-macro_rules! both_carriers {
+macro_rules! each_carrier {
     ($(async fn $name:ident($net:ident: Net) $body:block)*) => {
         $(async fn $name($net: Net) $body)*
         mod tcp { $(#[test] fn $name() { $crate::common::run(cairn_net::Carrier::Tcp, super::$name); })* }
+        mod memory { $(#[test] fn $name() { $crate::common::run_with_memory(super::$name); })* }
         mod quic { $(#[test] fn $name() { $crate::common::run(cairn_net::Carrier::Quic, super::$name); })* }
     };
 }
@@ -35,8 +36,13 @@ pub fn run<F: Future<Output = ()>>(carrier: Carrier, test: impl FnOnce(Net) -> F
     });
 }
 
+pub fn run_with_memory<F: Future<Output = ()>>(test: impl FnOnce(Net) -> F) {
+    run(Carrier::Tcp, |net| test(Net { shares_memory: true, ..net }));
+}
+
 pub struct Net {
     pub carrier: Carrier,
+    pub shares_memory: bool,
     pub ca: ClusterCa,
     pub tuning: Tuning,
 }
@@ -66,7 +72,7 @@ impl Net {
             udp_buffer_len: 2 << 20,
             ..Tuning::default()
         };
-        Net { carrier, ca, tuning }
+        Net { carrier, shares_memory: false, ca, tuning }
     }
 
     pub fn identity(&self, text: &str) -> Identity {
@@ -92,6 +98,7 @@ impl Net {
     pub fn config(&self, identity: Identity, listen: Option<SocketAddr>) -> Config {
         Config {
             carrier: self.carrier,
+            shares_memory: self.shares_memory,
             incarnation: 1,
             tuning: self.tuning.clone(),
             ..Config::new(identity, listen)

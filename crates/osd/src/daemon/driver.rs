@@ -19,6 +19,7 @@ use crate::sorted_map::SortedMap;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::Request;
 use cairn_mon_client::{CallError, MonClient, Update, Wants};
+use cairn_net::polling::{self, Source};
 use cairn_net::{AuthError, CloseReason, ConnectError, Connection, Endpoint, Expect, Receive};
 use cairn_store::{LocalStore, Store};
 use cairn_types::{EntityAddr, EntityName, OsdCounters, OsdId, OsdMap, OsdReport, PgId};
@@ -344,6 +345,7 @@ impl Shared {
     async fn drive_store(self: Arc<Self>, task: Arc<StoreTask>, ring: Option<AsyncFd<OwnedFd>>) {
         let mut timer = std::pin::pin!(tokio::time::sleep(std::time::Duration::ZERO));
         let mut fairness = Fairness::default();
+        let completions: Arc<dyn Source> = self.clone();
         std::future::poll_fn(|cx| {
             task.0.get_or_init(|| cx.waker().clone());
             while let Some(Poll::Ready(Ok(mut ready))) = ring.as_ref().map(|ring| ring.poll_read_ready(cx)) {
@@ -359,6 +361,8 @@ impl Shared {
                     cx.waker().wake_by_ref();
                 }
             }
+            // The ring wakes the task in any case, but later.
+            polling::watch(&completions, Instant::now(), cx);
             Poll::Pending
         })
         .await
@@ -541,6 +545,12 @@ impl Shared {
             }
         };
         self.handle(Event::Monitors { tag, answer });
+    }
+}
+
+impl Source for Shared {
+    fn is_ready(&self) -> bool {
+        self.inner.lock().disk.as_mut().is_some_and(|disk| disk.store.has_completions())
     }
 }
 

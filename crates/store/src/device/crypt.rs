@@ -181,6 +181,10 @@ impl<D: Device> Crypt<D> {
         &self.device
     }
 
+    pub fn raw_mut(&mut self) -> &mut D {
+        &mut self.device
+    }
+
     pub fn blocking(&self) -> Arc<dyn BlockingDevice> {
         Arc::clone(&self.blocking)
     }

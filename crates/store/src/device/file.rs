@@ -539,6 +539,10 @@ impl FileDevice {
         if let Queue::Uring(queue) = &self.queue { Some(queue.fd()) } else { None }
     }
 
+    pub(crate) fn ring_has_completions(&mut self) -> bool {
+        if let Queue::Uring(queue) = &mut self.queue { queue.has_completions() } else { false }
+    }
+
     fn check(&self, io: &Io) {
         let (offset, len) = match io {
             Io::Read { offset, buf } => (*offset, buf.len() as u64),

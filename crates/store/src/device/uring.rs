@@ -170,6 +170,12 @@ impl UringQueue {
         unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) }
     }
 
+    /// Whether a poll would find completions. It makes no system call.
+    pub(super) fn has_completions(&mut self) -> bool {
+        let is_announced = self.ring.submission().taskrun();
+        is_announced || !self.ring.completion().is_empty()
+    }
+
     pub(super) fn in_flight(&self) -> usize {
         self.slots.len() - self.free.len() + self.early.len()
     }

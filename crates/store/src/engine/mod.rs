@@ -326,6 +326,10 @@ impl<D: Device> Engine<D> {
         self.device.raw()
     }
 
+    pub(crate) fn device_mut(&mut self) -> &mut D {
+        self.device.raw_mut()
+    }
+
     /// Number of unfinished transactions, reads and moves.
     pub fn unfinished(&self) -> usize {
         self.queue.len() + self.staged.len() + self.commit.tokens() + self.reads.len() + self.moves.len()

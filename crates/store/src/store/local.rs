@@ -88,6 +88,11 @@ impl LocalStore {
         self.engine.device().ring_fd()
     }
 
+    /// Whether [`Self::fd`] is readable, or about to be. It makes no system call.
+    pub fn has_completions(&mut self) -> bool {
+        self.engine.device_mut().ring_has_completions()
+    }
+
     /// Bytes of new data for which the file system of a sparse file has room, if it limits the store.
     pub fn room_bytes(&mut self) -> Option<u64> {
         let room = self.sparse.as_mut()?.room_bytes(self.engine.device().medium())?;
