@@ -6,7 +6,8 @@ use std::time::Duration;
 /// `objecter_inflight_ops`.
 pub const OPS_IN_FLIGHT_MAX: usize = 1024;
 /// Maximum number of bytes that these requests send or request. Further callers wait in order. Ceph allows
-/// 100 MiB, but four frames of maximum size are enough to keep any disk busy.
+/// 100 MiB, but four frames of maximum size are enough to keep any disk busy. A small request counts as its
+/// share of [`OPS_IN_FLIGHT_MAX`].
 pub const BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
 
 /// Number of waiting events at which connections are no longer read: one reply for each request, and as many

@@ -81,6 +81,8 @@ pub struct Objecter<C> {
     ops: RingMap<u64, Box<Pending<C>>>,
     last_tid: u64,
     sessions: BTreeMap<OsdId, Session>,
+    /// Connections on which nothing has come yet. A reply on any other need not search for its session.
+    silent: BTreeSet<ConnId>,
     last_conn: u64,
     stalls: BTreeMap<StallKey, Stall>,
     backoffs: Backoffs,
@@ -90,6 +92,9 @@ pub struct Objecter<C> {
     deadlines: BTreeSet<(Steady, u64)>,
     /// Watches by cookie.
     watches: BTreeMap<u64, Watching>,
+    /// The earliest time of stalls, sessions and watches. To find it takes a look at each OSD, which is too much for each
+    /// request.
+    timers_due: Option<Steady>,
     ended: Option<Ended>,
     /// Effects of the event that is being handled.
     effects: Vec<Effect<C>>,
@@ -106,6 +111,11 @@ impl<C> cairn_core::Core for Objecter<C> {
     fn handle(&mut self, now: cairn_core::Now, event: Event<C>, effects: &mut Vec<Effect<C>>) {
         self.now = now;
         std::mem::swap(&mut self.effects, effects);
+        let may_set_timer = match &event {
+            Event::Submit(_) => false,
+            Event::Reply { reply, .. } => !self.is_success_of_caller(reply),
+            _ => true,
+        };
         match event {
             Event::Submit(submit) => self.submit(submit),
             Event::Watch { cookie, object } => self.watch(cookie, object),
@@ -121,22 +131,29 @@ impl<C> cairn_core::Core for Objecter<C> {
             Event::Revoked => self.end(Ended::Revoked),
             Event::Stop => self.end(Ended::Stopped),
         }
+        if may_set_timer {
+            self.timers_due = self.earliest_timer();
+        }
+        debug_assert!(self.earliest_timer().is_none_or(|at| self.timers_due.is_some_and(|due| due <= at)));
         std::mem::swap(&mut self.effects, effects);
     }
 
     fn next_wakeup(&self) -> Option<Steady> {
+        self.timers_due.into_iter().chain(self.deadlines.first().map(|&(at, _)| at)).min()
+    }
+}
+
+impl<C> Objecter<C> {
+    fn earliest_timer(&self) -> Option<Steady> {
         let stalls = self.stalls.values().filter_map(|stall| match *stall {
             Stall::Until(until) => Some(until),
             Stall::Map(_) => None,
         });
         let sessions = self.sessions.values().filter_map(Session::wakeup);
         let watches = self.watches.values().filter_map(Watching::wakeup);
-        let deadline = self.deadlines.first().map(|&(at, _)| at);
-        stalls.chain(sessions).chain(watches).chain(deadline).min()
+        stalls.chain(sessions).chain(watches).min()
     }
-}
 
-impl<C> Objecter<C> {
     /// Creates a client without a map. `client` is its session number, `host` the host name that OSDs see.
     pub fn new(client: u64, host: Option<HostName>) -> Self {
         Objecter {
@@ -149,12 +166,14 @@ impl<C> Objecter<C> {
             ops: RingMap::default(),
             last_tid: 0,
             sessions: BTreeMap::new(),
+            silent: BTreeSet::new(),
             last_conn: 0,
             stalls: BTreeMap::new(),
             backoffs: Backoffs::default(),
             renumbered: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             watches: BTreeMap::new(),
+            timers_due: None,
             ended: None,
             effects: Vec::new(),
         }

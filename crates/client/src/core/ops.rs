@@ -238,6 +238,11 @@ impl<C> Objecter<C> {
         }
     }
 
+    pub(super) fn is_success_of_caller(&self, reply: &OpReply) -> bool {
+        let is_of_caller = |op: &Pending<C>| matches!(op.owner, Owner::Caller(_));
+        reply.code == ErrorCode::OK && self.ops.get(&reply.request.tid).is_some_and(|op| is_of_caller(op))
+    }
+
     pub(super) fn reply(&mut self, conn: ConnId, reply: OpReply, data: Payload) {
         self.received(conn);
         let tid = self.renumbered.get(&reply.request.tid).copied().unwrap_or(reply.request.tid);

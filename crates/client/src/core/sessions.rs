@@ -75,7 +75,8 @@ impl<C> Objecter<C> {
     }
 
     pub(super) fn received(&mut self, conn: ConnId) {
-        if let Some((_, session)) = self.session_of(conn)
+        if self.silent.remove(&conn)
+            && let Some((_, session)) = self.session_of(conn)
             && session.is_open()
         {
             session.link = Link::Open { has_received: true };
@@ -88,6 +89,9 @@ impl<C> Objecter<C> {
             return;
         }
         session.link = Link::Open { has_received: false };
+        let silent =
+            self.sessions.values().filter(|session| session.link == Link::Open { has_received: false });
+        self.silent = silent.map(|session| session.conn).collect();
         let waits =
             self.ops.iter().filter(|(_, op)| op.state == State::Unsent && is_served_by(&op.target, osd));
         let tids: Vec<u64> = waits.map(|(&tid, _)| tid).collect();

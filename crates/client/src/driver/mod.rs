@@ -31,7 +31,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 #[derive(Debug)]
 pub(crate) struct Answer {
     to: oneshot::Sender<Result<OpAnswer, OpError>>,
-    _share: Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)>,
+    _share: Option<OwnedSemaphorePermit>,
 }
 
 /// An input for the task.
@@ -68,8 +68,8 @@ pub(crate) struct Shared {
     driver: Mutex<Option<Box<Driver>>>,
     inbox: Mutex<Inbox>,
     wake: Notify,
-    ops: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
+    /// One permit for each byte that may be in flight.
+    budget: Arc<Semaphore>,
     last_cookie: AtomicU64,
     map: watch::Sender<Option<Arc<OsdMap>>>,
     /// Reason for which the client rejects all further requests.
@@ -82,8 +82,7 @@ impl Shared {
             driver: Mutex::new(None),
             inbox: Mutex::new(Inbox::default()),
             wake: Notify::new(),
-            ops: Arc::new(Semaphore::new(OPS_IN_FLIGHT_MAX)),
-            bytes: Arc::new(Semaphore::new(BYTES_IN_FLIGHT_MAX)),
+            budget: Arc::new(Semaphore::new(BYTES_IN_FLIGHT_MAX)),
             last_cookie: AtomicU64::new(0),
             map: watch::Sender::new(None),
             ended: watch::Sender::new(None),
@@ -146,14 +145,6 @@ impl Shared {
     }
 }
 
-/// Waits for permits. Usually they are free, and then no wait is prepared. None is free while others wait.
-async fn acquire(budget: &Arc<Semaphore>, permits: u32) -> Result<OwnedSemaphorePermit, OpError> {
-    match budget.clone().try_acquire_many_owned(permits) {
-        Ok(share) => Ok(share),
-        Err(_) => Box::pin(budget.clone().acquire_many_owned(permits)).await.map_err(|_| OpError::Closed),
-    }
-}
-
 /// Handle of the client. Dropping it stops the client.
 pub(crate) struct Handle {
     shared: Arc<Shared>,
@@ -176,12 +167,18 @@ impl Handle {
         flags: OpFlags,
         timeout: Option<Duration>,
     ) -> Result<OpAnswer, OpError> {
-        let cost = cost_bytes(&ops, &data).clamp(1, BYTES_IN_FLIGHT_MAX) as u32;
-        // Waiting callers are served in order, which preserves the order of requests.
-        let op = acquire(&self.shared.ops, 1).await?;
-        let bytes = acquire(&self.shared.bytes, cost).await?;
+        let cost = cost_bytes(&ops, &data).clamp(BYTES_IN_FLIGHT_MAX / OPS_IN_FLIGHT_MAX, BYTES_IN_FLIGHT_MAX)
+            as u32;
+        // Waiting callers are served in order, which preserves the order of requests. No permit is free meanwhile.
+        let share = match self.shared.budget.clone().try_acquire_many_owned(cost) {
+            Ok(share) => share,
+            // Boxed, so that the future of each request stays small.
+            Err(_) => Box::pin(self.shared.budget.clone().acquire_many_owned(cost))
+                .await
+                .map_err(|_| OpError::Closed)?,
+        };
         let (to, answered) = oneshot::channel();
-        let done = Answer { to, _share: Some((op, bytes)) };
+        let done = Answer { to, _share: Some(share) };
         let submit = Submit { object, snaps, ops, data, flags, timeout, done };
         self.shared.hand_in(Event::Submit(submit));
         answered.await.unwrap_or(Err(OpError::Closed))

@@ -165,7 +165,9 @@ impl<I: ObjectIo> Inner<I> {
                 Err(error) if error.is_gap() => Box::pin(self.read_around_gaps(extent, flags)).await?,
                 Err(error) => return Err(error),
                 Ok(Some(answer)) => {
-                    self.verify_object(object, Some(answer.user_version)).await?;
+                    if self.verifies() {
+                        self.verify_object(object, Some(answer.user_version)).await?;
+                    }
                     Some(self.pieces_of(extent, &answer)?)
                 }
                 Ok(None) => None,

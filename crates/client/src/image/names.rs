@@ -134,8 +134,12 @@ pub fn origin_key(snap: SnapId) -> Bytes {
 /// Name of a data object.
 pub fn data_object(prefix: &str, index: u64) -> String {
     // `format!` would take a tenth of the client's own instructions for a read.
-    let mut name = String::with_capacity(prefix.len() + 17);
-    name.extend([prefix, "."]);
-    name.extend((0..16).rev().filter_map(|place| char::from_digit((index >> (4 * place)) as u32 & 15, 16)));
+    let mut suffix = [b'.'; 17];
+    for (digits, byte) in suffix[1..].as_chunks_mut().0.iter_mut().zip(index.to_be_bytes()) {
+        *digits = [byte >> 4, byte & 15].map(|nibble| b"0123456789abcdef"[usize::from(nibble)]);
+    }
+    let mut name = String::with_capacity(prefix.len() + suffix.len());
+    name.push_str(prefix);
+    name.push_str(str::from_utf8(&suffix).expect("digits are ASCII"));
     name
 }

@@ -19,6 +19,7 @@ const SNAPS_MAX: usize = 16_384;
 /// # Errors
 /// INVAL, NAMETOOLONG (-36) or OVERFLOW if the request is empty or exceeds a limit. OPNOTSUPP for an unknown
 /// class or method. ROFS for a change of the object as it was at a snapshot, unless it fills gaps.
+#[inline]
 pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
     let object = &request.object;
     let ops_max = if request.request.is_of_ceph() { CEPH_OPS_MAX } else { OPS_MAX };
@@ -28,6 +29,21 @@ pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
     if [&object.name, &object.namespace, &object.key].iter().any(|name| name.len() > OBJECT_NAME_LEN_MAX) {
         return Err(NAMETOOLONG);
     }
+    // Nearly all requests are one of these.
+    match request.ops[..] {
+        [Op { kind: OpKind::Read { .. }, .. }] if object.snap != SnapId(0) => Ok(Kind::Read),
+        [Op { kind: OpKind::Write { .. }, .. }]
+            if object.snap == SnapId::HEAD && is_right(&request.snaps) =>
+        {
+            Ok(Kind::Write)
+        }
+        _ => kind_of_operations(request),
+    }
+}
+
+#[inline(never)]
+fn kind_of_operations(request: &OpRequest) -> Result<Kind, ErrorCode> {
+    let object = &request.object;
     let (mut reads, mut writes) = (false, false);
     let fill = class::fill_of(request);
     for (at, op) in request.ops.iter().enumerate() {
