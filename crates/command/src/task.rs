@@ -109,7 +109,9 @@ async fn first_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
             TaskState::Waiting | TaskState::Running { .. } => sleep(INTERVAL).await,
             TaskState::Ended { .. } => match outcome(session, id).await? {
                 Output::Note(note) => return Ok(note),
-                Output::Nothing | Output::Osd(_) => bail!("task {id} ended early: `cairn task show {id}`"),
+                Output::Nothing | Output::Osd(_) | Output::Osds(_) => {
+                    bail!("task {id} ended early: `cairn task show {id}`")
+                }
             },
         }
     }

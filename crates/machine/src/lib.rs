@@ -10,6 +10,7 @@ pub mod disks;
 pub mod encrypt;
 pub mod erase;
 pub mod exported;
+pub mod fitting;
 pub mod genesis;
 pub mod locate;
 pub mod machine;

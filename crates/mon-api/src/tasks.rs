@@ -40,6 +40,9 @@ pub enum Work {
         /// Whether its store is not encrypted.
         #[serde(default, with = "Since::<3>")]
         is_plain: bool,
+        /// Whether the machine chooses the number of OSDs for the disk.
+        #[serde(default, with = "Since::<4>")]
+        fits_count: bool,
     },
     /// Starts a daemon that is stopped.
     StartDaemon(EntityName),
@@ -223,6 +226,8 @@ fn is_disk(path: &str, serial: Option<&str>) -> bool {
 }
 
 impl Work {
+    /// The level at which [`Work::CreateOsd`] has `fits_count`.
+    pub const FITTING_LEVEL: Level = Level(4);
     /// The level that has [`Work::DrainAndReplace`].
     pub const DRAIN_LEVEL: Level = Level(4);
 
@@ -398,6 +403,9 @@ pub enum Output {
     Osd(OsdId),
     /// What it has done, for people.
     Note(String),
+    /// The first OSD of a disk, and how many that has got, for people.
+    #[serde(with = "VariantSince::<4>")]
+    Osds((OsdId, String)),
 }
 
 /// The way a task ended.

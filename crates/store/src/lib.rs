@@ -35,7 +35,7 @@ pub use engine::{
 };
 pub use error::{DISK_FAULT, Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use fast_write::{Change, FastWrite};
-pub use raw::{RawError, RawSpeed};
+pub use raw::{RawError, RawSpeed, random_reads_per_s};
 pub use size::RecordSize;
 pub use store::Store;
 pub use store::local::LocalStore;

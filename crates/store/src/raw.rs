@@ -4,13 +4,15 @@
 //! Writes go to free blocks that the engine lends, and reads of 4 KiB to the data of objects. The measurement
 //! has its own queue, of the same kind as the store's.
 
-use crate::device::file::{FileDevice, QueueKind};
+use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use crate::device::sim::SplitMix64;
 use crate::device::{AlignedBuf, Completion, Device, Io, Wait, WriteBuf};
 use crate::engine::scratch::Scratch;
 use crate::error::StoreError;
 use crate::store::Store;
 use std::io;
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -94,6 +96,24 @@ impl Store {
     }
 }
 
+/// Measures random reads of 4 KiB on a device that no store has open. It writes nothing.
+///
+/// # Errors
+/// If the device cannot be opened or read.
+pub fn random_reads_per_s(path: &Path, time: Duration) -> Result<u64, RawError> {
+    /// Enough for an NVMe disk to work on all its chips.
+    const DEPTH: usize = 128;
+    let medium = FileMedium::open(path, Access::ReadOnly).map_err(io::Error::other)?;
+    let mut device = FileDevice::new(medium, QueueKind::Auto).map_err(io::Error::other)?;
+    let (area, depth) = (0..device.geometry().len_bytes, DEPTH.min(device.room()));
+    if area.end < (depth * SMALL_BYTES) as u64 {
+        return Err(RawError::NoRoom);
+    }
+    let load = Load { is_write: false, block_bytes: SMALL_BYTES, depth, area, data: &[] };
+    let (ops, elapsed) = load.run(&mut device, &AlignedBuf::new(SMALL_BYTES), time, &|| true)?;
+    Ok((ops as f64 / elapsed.as_secs_f64()) as u64)
+}
+
 fn wrote(offset: u64, result: io::Result<()>) -> Result<(), RawError> {
     result.map_err(|source| StoreError::Device { action: "write", offset, source: Arc::new(source) }.into())
 }
@@ -130,7 +150,7 @@ fn measure(
         if depth == 0 {
             continue;
         }
-        let load = Load { is_write, block_bytes, depth, scratch };
+        let load = Load { is_write, block_bytes, depth, area: scratch.area.clone(), data: &scratch.data };
         let (ops, elapsed) = load.run(device, &noise, time / LOADS.len() as u32, is_wanted)?;
         speeds.push(RawSpeed { is_write, block_bytes, depth, ops, elapsed });
     }
@@ -141,7 +161,9 @@ struct Load<'a> {
     is_write: bool,
     block_bytes: usize,
     depth: usize,
-    scratch: &'a Scratch,
+    /// See [`Scratch`].
+    area: Range<u64>,
+    data: &'a [u64],
 }
 
 impl Load<'_> {
@@ -174,11 +196,11 @@ impl Load<'_> {
         let mut done: Vec<Completion> = Vec::new();
         while device.in_flight() > 0 {
             // On an error the result of the operations in flight is unknown, as after a failed write.
-            wrote(self.scratch.area.start, device.poll(Wait::Event, &mut done))?;
+            wrote(self.area.start, device.poll(Wait::Event, &mut done))?;
             let goes_on = began.elapsed() < time && is_wanted();
             for Completion { tag, buf, result } in done.drain(..) {
                 if self.is_write {
-                    wrote(self.scratch.area.start, result)?;
+                    wrote(self.area.start, result)?;
                 } else {
                     result?;
                 }
@@ -204,7 +226,7 @@ impl Load<'_> {
     /// Device offset of an operation. Small reads go to object data. All others go to the area, in which each
     /// operation in flight has a part of its own.
     fn place(&self, slot: usize, turn: u64, rng: &mut SplitMix64) -> u64 {
-        let Scratch { area, data, .. } = self.scratch;
+        let Load { area, data, .. } = self;
         let is_small = self.block_bytes == SMALL_BYTES;
         if !self.is_write && is_small && data.len() >= DATA_PLACES_MIN {
             return data[rng.below(data.len() as u64) as usize];
@@ -231,6 +253,14 @@ mod tests {
         medium.inject(FaultRule::nth(kind, if is_filled { fills } else { 0 }, Fault::Error(libc::EIO)));
         let time = Duration::from_millis(30);
         measure(&mut medium.reopen(), &scratch, time, &|| true).expect_err("an operation failed")
+    }
+
+    #[test]
+    fn a_new_disk_is_measured_without_a_write() {
+        let (file, content) = (tempfile::NamedTempFile::new().unwrap(), vec![7; 4 << 20]);
+        std::fs::write(&file, &content).unwrap();
+        assert!(random_reads_per_s(file.path(), Duration::from_millis(20)).unwrap() > 0);
+        assert!(std::fs::read(&file).unwrap() == content);
     }
 
     #[test]

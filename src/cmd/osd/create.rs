@@ -49,19 +49,21 @@ async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Resu
         let call = Call::<Create>::from_json(
             &json!({"node": disk.node, "device": disk.path, "serial": disk.serial, "class": like.class, "osds_per_device": like.osds_per_device, "no_encryption": like.no_encryption}),
         )?;
-        context.admin(None).await?.carry_out(&call).await?.output.osd.context("no OSD was made")
+        let created = context.admin(None).await?.carry_out(&call).await?.output;
+        anyhow::Ok((created.osd.context("no OSD was made")?, created.note))
     }));
     let (mut made, mut failed) = (Vec::new(), 0);
     for (disk, created) in disks.iter().zip(created.await) {
         let node = &disk.node;
         match created {
-            Ok(osd) => {
+            Ok((osd, note)) => {
                 if context.format == Format::Text {
                     let what = match like.osds_per_device {
                         Some(count @ 2..) => format!("{count} OSDs are"),
                         _ => format!("osd.{osd} is"),
                     };
-                    print(&format!("{what} made on {}, {node}.\n", disk.path))?;
+                    let note = note.map(|note| format!(" {note}")).unwrap_or_default();
+                    print(&format!("{what} made on {}, {node}.{note}\n", disk.path))?;
                 }
                 made.push(json!({"osd": osd, "node": node, "device": disk.path}));
             }

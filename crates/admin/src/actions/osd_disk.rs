@@ -9,7 +9,7 @@ use crate::{Refused, job, task};
 use cairn_conf::Layout;
 use cairn_machine::DEFAULT_DIR;
 use cairn_machine::osd::{NewOsd, create};
-use cairn_machine::shared_disk;
+use cairn_machine::{fitting, shared_disk};
 use cairn_mon_api::{NewDisk, Output, SharedDisk, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
@@ -22,6 +22,9 @@ outputs! {
         osd: Option<i32>,
         #[serde(skip_serializing_if = "Option::is_none")]
         task: Option<u64>,
+        /// How many OSDs the disk has got, and why.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<String>,
     }
     /// An OSD without its old disk, or the task that replaces it.
     Replaced {
@@ -73,7 +76,8 @@ pub struct Create {
     /// Serial number that the disk must have, as `cairn node disks` shows it
     #[arg(long, requires = "device")]
     serial: Option<String>,
-    /// Partition the disk for this many OSDs; one OSD uses one processor, too little for a fast NVMe disk [default: 1]
+    /// Partition the disk for this many OSDs; one OSD uses one processor, too little for a fast NVMe disk [default: by the
+    /// measured rate of the disk, and the processors and memory of its machine]
     #[arg(long, value_name = "N", conflicts_with_all = ["id", "size"], value_parser = clap::value_parser!(u8).range(1..=i64::from(SharedDisk::COUNT_MAX)))]
     pub osds_per_device: Option<u8>,
     /// CRUSH host [default: this machine; with `cairn up` n1 for osd.0, and so on]
@@ -108,15 +112,17 @@ impl Action for Create {
             (Some(2..), None) => return Err(invalid("--osds-per-device needs a disk: add --device")),
             _ => None,
         };
-        let made = async |osd: OsdId| {
+        let fits_count = self.device.is_some() && self.osds_per_device.is_none() && id.is_none();
+        let made = async |osd: OsdId, note: Option<String>| {
             cairn_machine::bring_up::wait_until_serving(&admin.session, osd).await?;
-            let text = match &shared {
-                Some(SharedDisk { path, count, .. }) => {
+            let text = match (&shared, &note) {
+                (Some(SharedDisk { path, count, .. }), _) => {
                     format!("{count} OSDs are made on {path}, and running. The first is {osd}.")
                 }
-                None => format!("{osd} is made, and running."),
+                (None, Some(note)) => format!("{osd} is made, and running. {note}"),
+                (None, None) => format!("{osd} is made, and running."),
             };
-            done(text, CreatedOsd { osd: Some(osd.0), task: None })
+            done(text, CreatedOsd { osd: Some(osd.0), task: None, note })
         };
         let Some(node) = &self.node else {
             // The API names no file of its server.
@@ -135,11 +141,12 @@ impl Action for Create {
                 is_plain,
                 former: None,
             };
-            return made(match &shared {
-                Some(disk) => shared_disk::create(&admin.session, &layout, disk, new).await?,
-                None => create(&admin.session, &layout, &new).await?,
-            })
-            .await;
+            let (osd, note) = match &shared {
+                Some(disk) => (shared_disk::create(&admin.session, &layout, disk, new).await?, None),
+                None if fits_count => fitting::create(&admin.session, &layout, new).await?,
+                None => (create(&admin.session, &layout, &new).await?, None),
+            };
+            return made(osd, note).await;
         };
         if admin.mon().nodes().await?.nodes.get(node).is_some_and(|node| node.is_local()) {
             bail!(
@@ -164,13 +171,19 @@ impl Action for Create {
             }
         };
         let disk = shared.clone().map_or(disk, NewDisk::Shared);
+        let fits_count = fits_count && admin.mon().osd_map().await?.levels.cluster >= Work::FITTING_LEVEL;
         let task =
-            begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone(), is_plain }).await?;
+            begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone(), is_plain, fits_count })
+                .await?;
         if !admin.waits() {
-            return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
+            return done(
+                format!("Task {task} makes the OSD."),
+                CreatedOsd { osd: None, task: Some(task.0), note: None },
+            );
         }
         match task::wait(&admin.session, task).await? {
-            Output::Osd(osd) => made(osd).await,
+            Output::Osd(osd) => made(osd, None).await,
+            Output::Osds((osd, note)) => made(osd, Some(note)).await,
             Output::Nothing | Output::Note(_) => bail!("task {task} made no OSD: update cairn on {node}"),
         }
     }
@@ -360,7 +373,10 @@ impl Action for Adopt {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let adopted = |osd: OsdId| {
-            done(format!("{osd} is adopted, and running."), CreatedOsd { osd: Some(osd.0), task: None })
+            done(
+                format!("{osd} is adopted, and running."),
+                CreatedOsd { osd: Some(osd.0), task: None, note: None },
+            )
         };
         let Some(node) = &self.node else {
             // Only a local caller gets a layout, and so has a file read.
@@ -379,12 +395,14 @@ impl Action for Adopt {
         if !admin.waits() {
             return done(
                 format!("Task {task} adopts the OSD."),
-                CreatedOsd { osd: None, task: Some(task.0) },
+                CreatedOsd { osd: None, task: Some(task.0), note: None },
             );
         }
         match task::wait(&admin.session, task).await? {
             Output::Osd(osd) => adopted(osd),
-            Output::Nothing | Output::Note(_) => bail!("task {task} adopted no OSD: update cairn on {node}"),
+            Output::Nothing | Output::Note(_) | Output::Osds(_) => {
+                bail!("task {task} adopted no OSD: update cairn on {node}")
+            }
         }
     }
 }

@@ -111,6 +111,7 @@ fn progress(state: &TaskState) -> Progress {
                     let (osd, note) = match output {
                         Output::Nothing => (None, None),
                         Output::Osd(osd) => (Some(*osd), None),
+                        Output::Osds((osd, note)) => (Some(*osd), Some(note.clone())),
                         Output::Note(note) => (None, Some(note.clone())),
                     };
                     Progress::Done { ended_ms, osd, note }

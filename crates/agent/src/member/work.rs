@@ -48,7 +48,7 @@ impl Machine {
         let (session, cluster) = (&self.session, self.layout.local_cluster());
         let layout = cluster.as_ref().unwrap_or(&self.layout);
         match work {
-            Work::CreateOsd { id, disk, class, is_plain } => {
+            Work::CreateOsd { id, disk, class, is_plain, fits_count } => {
                 let host = cluster.is_some().then(|| self.node.name.clone());
                 let new = match disk {
                     NewDisk::Shared(disk) => {
@@ -62,10 +62,12 @@ impl Machine {
                         NewOsd { device: Some(path.into()), serial, wipe, ..NewOsd::default() }
                     }
                 };
-
-                return Ok(Output::Osd(
-                    osd::create(session, layout, &NewOsd { id, class, host, is_plain, ..new }).await?,
-                ));
+                let new = NewOsd { id, class, host, is_plain, ..new };
+                if !fits_count {
+                    return osd::create(session, layout, &new).await.map(Output::Osd);
+                }
+                let (osd, note) = cairn_machine::fitting::create(session, layout, new).await?;
+                return Ok(note.map_or(Output::Osd(osd), |note| Output::Osds((osd, note))));
             }
             Work::StartDaemon(name) => {
                 check_known(layout, &name)?;

@@ -48,17 +48,31 @@ pub fn size_bytes(disk_bytes: u64, count: u8) -> Result<u64, String> {
     }
 }
 
+fn own_table(disk: &Path) -> io::Result<Option<Vec<Partition>>> {
+    // It fails without a table.
+    let Ok(listed) = run("sfdisk", &["--json"], disk, "")? else { return Ok(None) };
+    let found = serde_json::from_slice::<Listing>(&listed)?.partitiontable.partitions;
+    let is_own =
+        found.len() > 1 && found.iter().map(|partition| partition.name.clone()).eq(names(found.len() as u8));
+    Ok(is_own.then_some(found))
+}
+
+/// The number of partitions of a disk, if [`create`] has made them.
+///
+/// # Errors
+/// If the tools are missing.
+pub fn count(disk: &Path) -> io::Result<Option<u8>> {
+    Ok(own_table(disk)?.map(|found| found.len() as u8))
+}
+
 /// The partitions of a disk, if [`create`] has made them with this count.
 ///
 /// # Errors
 /// If the tools are missing, or the kernel does not take the partitions.
 pub fn find(disk: &Path, count: u8) -> io::Result<Option<Vec<PathBuf>>> {
-    // It fails without a table.
-    let Ok(listed) = run("sfdisk", &["--json"], disk, "")? else { return Ok(None) };
-    let found = serde_json::from_slice::<Listing>(&listed)?.partitiontable.partitions;
-    if !found.iter().map(|partition| partition.name.clone()).eq(names(count)) {
+    let Some(found) = own_table(disk)?.filter(|found| found.len() == usize::from(count)) else {
         return Ok(None);
-    }
+    };
     // The kernel may still have another table, if a creation was interrupted.
     run("partx", &["--update"], disk, "")??;
     Ok(Some(found.into_iter().map(|partition| partition.node).collect()))

@@ -336,9 +336,10 @@ impl Plan for ReplaceOsd {
                 Step::Work(node, Work::RemoveOsd(osd))
             }
             None => match self.disk.take() {
-                Some(disk) => {
-                    Step::Work(node, Work::CreateOsd { id: Some(osd), disk, class: None, is_plain: false })
-                }
+                Some(disk) => Step::Work(
+                    node,
+                    Work::CreateOsd { id: Some(osd), disk, class: None, is_plain: false, fits_count: false },
+                ),
                 None => Step::Done,
             },
         }

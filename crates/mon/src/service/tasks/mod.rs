@@ -216,6 +216,9 @@ impl Command<TaskMap> for TaskCommand {
                 running(draft.next, *task, node, *agent)?;
                 let outcome = match result {
                     Ok(Output::Note(note)) => Outcome::Done(Output::Note(clip_to(note, TASK_TEXT_LEN_MAX))),
+                    Ok(Output::Osds((osd, note))) => {
+                        Outcome::Done(Output::Osds((*osd, clip_to(note, TASK_TEXT_LEN_MAX))))
+                    }
                     Ok(output) => Outcome::Done(output.clone()),
                     Err(why) => Outcome::Failed(clip_to(why, TASK_TEXT_LEN_MAX)),
                 };

@@ -21,7 +21,13 @@ fn restart(osd: i32) -> Work {
 }
 
 fn create() -> Work {
-    Work::CreateOsd { id: None, class: None, is_plain: false, disk: NewDisk::File { size_bytes: 1 << 30 } }
+    Work::CreateOsd {
+        id: None,
+        class: None,
+        is_plain: false,
+        fits_count: false,
+        disk: NewDisk::File { size_bytes: 1 << 30 },
+    }
 }
 
 fn task(id: u64, work: Work, state: TaskState) -> (TaskId, Task) {
