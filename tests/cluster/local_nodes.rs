@@ -87,3 +87,50 @@ fn a_guest_is_frozen_for_a_snapshot() {
     assert_eq!(cluster.json(&["vm", "snap", "create", "web", "a"])["frozen"], true);
     cluster.ok(&["down"]);
 }
+
+/// Hides `erms` from QEMU's answers once the file `updated` exists, as an update of the microcode may.
+const QEMU_WRAPPER: &str = r#"#!/bin/bash
+PATH=${PATH#*:}
+[[ -e ${0%/*}/updated && $* = *'-qmp stdio'* ]] || exec qemu-system-x86_64 "$@"
+qemu-system-x86_64 "$@" | sed 's/"erms": true/"erms": false/'
+"#;
+
+#[test]
+fn a_vm_fails_over_after_an_update_has_taken_a_cpu_flag() {
+    let cluster = Cluster::new();
+    let (bin, wrapper) = (cluster.path("bin"), cluster.path("bin/qemu-system-x86_64"));
+    let install = || {
+        std::fs::write(&wrapper, QEMU_WRAPPER).unwrap();
+        tools::succeed("chmod", &["755", wrapper.to_str().unwrap()]);
+    };
+    std::fs::create_dir(&bin).unwrap();
+    install();
+    let mut up = cluster.command(&["up", "--detach", "--osd-size", "1GiB"]);
+    up.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
+    let (output, _ports) = crate::harness::ports::up(&mut up, &cluster.path(".cairn"));
+    assert!(output.status.success(), "{output:?}");
+
+    let run = |line: &str| cluster.ok(&Vec::from_iter(line.split(' ')));
+    run("vm create web --disk 1MiB --memory 64MiB --cpus 1 --net none --cpu-flag -smep");
+    cluster.refused(&["vm", "set", "web", "--cpu-flag", "-smpe"], "no machine offers the CPU flag 'smpe'");
+    let flags = || cluster.json(&["vm", "show", "web"])["current"]["cpu_flags"].to_string();
+    soon("the guest has reported its flags", || flags().contains("erms") && !flags().contains("smep"));
+
+    std::fs::write(bin.join("updated"), "").unwrap();
+    install();
+    soon("only a restart can move it", || {
+        let stderr = cluster.run(&["vm", "migrate", "web"]).stderr;
+        String::from_utf8_lossy(&stderr).contains("its guest has booted with CPU flags erms")
+    });
+    let node = || {
+        let vm = &cluster.json(&["vm", "ls"])[0];
+        (vm["state"] == "started").then(|| vm["node"].as_str().unwrap().to_owned())
+    };
+    let first = node().unwrap();
+    run(&format!("dev kill {first}"));
+    soon("it runs elsewhere without the flag", || {
+        node().is_some_and(|node| node != first) && !flags().contains("erms")
+    });
+    assert_eq!(cluster.json(&["vm", "show", "web"])["pending"], serde_json::json!([]));
+    run("vm migrate web");
+}

@@ -200,7 +200,9 @@ fn system(host: &Host) -> String {
     let initramfs = host.path("initramfs");
     let kernel = write_system(&initramfs, GUEST);
     let files = format!("--kernel {} --initrd {}", kernel.display(), initramfs.display());
-    format!("--memory 128MiB --cpus 1 {files} --append 'console=ttyS0 no_timer_check panic=-1 quiet'")
+    format!(
+        "--memory 128MiB --cpus 1 {files} --append 'console=ttyS0 no_timer_check panic=-1 panic_on_warn=1 quiet'"
+    )
 }
 
 /// Creates a VM with the guest, and returns its machine and its console.

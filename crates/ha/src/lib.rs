@@ -35,6 +35,6 @@ pub use placement::{Capacity, Machines, NoPlace};
 pub use refusal::Refusal;
 pub use report::{Feature, Halt, Host, Line, Note, Status};
 pub use state::{
-    Batch, Command, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Processor, Reason,
+    Batch, Command, CpuUse, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Processor, Reason,
     Requested, Restart, Rule, Shutdown, Spec, Startup, State, Step, Vm,
 };

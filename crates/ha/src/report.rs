@@ -19,6 +19,9 @@ pub type Feature = Line<64>;
 pub type Note = Line<400>;
 
 impl<const MAX: usize> Line<MAX> {
+    /// Its greatest length in bytes.
+    pub const LEN_MAX: usize = MAX;
+
     /// Cuts a text to length, and replaces its control characters with spaces.
     pub fn new(text: &str) -> Self {
         let end = (0..=text.len().min(MAX)).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);

@@ -10,7 +10,7 @@ mod slots;
 
 pub use changes::Change;
 pub use labels::{NOTES_LEN_MAX, TAG_LEN_MAX, TAGS_MAX, parse_tag};
-pub use needs::{CPU_EXTRAS, Need};
+pub use needs::{ARCH_CAPABILITIES, CPU_EXTRAS, Need};
 pub use slots::Bus;
 
 use crate::VmPatch;
@@ -58,6 +58,7 @@ pub const START_DELAY_S_MAX: u16 = 600;
 pub const UEFI_VARIABLES_LEN: u64 = 528 << 10;
 /// Size of the image for the state of a TPM.
 pub const TPM_STATE_LEN: u64 = 1 << 20;
+const CPU_FLAGS_OFF_MAX: u64 = 16;
 
 /// The virtual hardware of a VM.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -133,7 +134,7 @@ pub struct Hardware {
     /// Its VM generation ID (vmgenid). A new one tells the guest that it was rolled back or copied.
     #[serde(default, with = "Since::<3>")]
     pub generation_id: Option<u128>,
-    /// Those of [`CPU_EXTRAS`] that its processors have.
+    /// Those of [`CPU_EXTRAS`] that its processors got at their last cold start, which chooses them.
     #[serde(default, with = "Since::<3>")]
     pub cpu_extras: BTreeSet<String>,
     /// Words by which commands and backup jobs select it.
@@ -148,6 +149,9 @@ pub struct Hardware {
     /// What its cards on bridges may send and receive.
     #[serde(default, with = "Since::<4>")]
     pub firewall: Firewall,
+    /// The flags that its owner has removed from its processors.
+    #[serde(default, with = "Since::<4>")]
+    pub cpu_flags_off: BTreeSet<String>,
 }
 
 /// Why a VM must not start.
@@ -257,6 +261,7 @@ impl Hardware {
             unbooted_at: None,
             generation_id: None,
             cpu_extras: BTreeSet::new(),
+            cpu_flags_off: BTreeSet::new(),
             tags: BTreeSet::new(),
             notes: String::new(),
             startup: Startup::default(),
@@ -287,6 +292,12 @@ impl Hardware {
         range("start delay in seconds", self.startup.delay_s.into(), 0, START_DELAY_S_MAX.into())?;
         if self.cpu_extras.iter().any(|flag| !CPU_EXTRAS.contains(&flag.as_str())) {
             return Err(HardwareError::Mismatch("it has an unknown CPU flag"));
+        }
+        range("number of removed CPU flags", self.cpu_flags_off.len() as u64, 0, CPU_FLAGS_OFF_MAX)?;
+        if !self.cpu_flags_off.iter().all(|flag| is_cpu_flag(flag)) {
+            return Err(HardwareError::Mismatch(
+                "the name of a CPU flag has up to 32 small letters, digits and '._-'",
+            ));
         }
         if self.has_secure_boot && self.machine.is_i440fx() {
             return Err(HardwareError::Mismatch("Secure Boot needs a machine type of q35"));
@@ -448,14 +459,20 @@ impl VmPatch {
             cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
             has_4k_blocks, has_vhost_net, has_guest_agent, has_watchdog, hold, is_container, has_hotplug,
             os, has_secure_boot, tpm, empty_drives, guest, cloud_init, unbooted_at, generation_id, cpu_extras, tags,
-            notes, startup, firewall
+            notes, startup, firewall, cpu_flags_off
         } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except {
-            memory_mib, pools, bridges, needs, ports, has_host_cpu, startup
+            memory_mib, pools, bridges, needs, ports, cpu, startup
         });
         Ok(now)
     }
+}
+
+/// The names go into an option of QEMU.
+fn is_cpu_flag(name: &str) -> bool {
+    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
+    (1..=32).contains(&name.len()) && name.bytes().all(plain)
 }
 
 fn check_bridge(name: &str) -> Result<(), HardwareError> {

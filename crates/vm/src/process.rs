@@ -14,6 +14,7 @@ use crate::control::{Action, Host, Request};
 use crate::disks::{Disks, Sizes};
 use crate::error::StartError;
 use crate::firewall::Firewall;
+use crate::host::cpu_choice::{self, CpuChoice};
 use crate::migration::{LinkEvent, Receiver, Sent};
 use crate::nat::Nat;
 use crate::qemu::command::Accelerator;
@@ -52,6 +53,8 @@ const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
 enum Input {
     /// The monitors have accepted the session of this client, or rejected it.
     Registered(Option<Client>),
+    /// The flags of the processors are chosen.
+    Cpu(CpuChoice),
     /// The disks are served, or why they are not.
     Opened(Result<Disks, StartError>),
     /// The guest runs.
@@ -230,6 +233,11 @@ impl Driver {
                 self.client = client;
                 Some(Event::Registered { is_accepted })
             }
+            Input::Cpu(CpuChoice { extras, hides_arch_capabilities }) => {
+                self.start.hides_arch_capabilities = hides_arch_capabilities;
+                self.set_hardware(Hardware { cpu_extras: extras, ..self.start.hardware.clone() });
+                None
+            }
             Input::Opened(Ok(disks)) => {
                 self.disks = Some(disks);
                 // A guest that was killed meanwhile has no such task any more.
@@ -404,7 +412,15 @@ impl Driver {
             let _ = rejected.send(Input::Rejected(why));
         });
         let (run, start, inputs) = (self.run.clone(), self.start.clone(), self.inputs.clone());
+        let (is_cold, source, chosen) =
+            (arriving.is_none(), self.arrival.processor.take(), self.inputs.clone());
         let open = async move {
+            if let Some(source) = source {
+                moves::check_processor(&source, &start.hardware).await?;
+            }
+            if is_cold {
+                let _ = chosen.send(Input::Cpu(cpu_choice::choose(client.mon(), &start.hardware).await));
+            }
             let disks = Disks::open(&client, &start.hardware, &run, arriving).await?;
             crate::guest::prepare(&client, &start, &run).await?;
             Ok(disks)

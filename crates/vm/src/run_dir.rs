@@ -24,6 +24,9 @@ pub struct Start {
     pub hardware: Hardware,
     /// The start of the machine, as its kernel names it. Directories of earlier ones mean nothing.
     pub boot: String,
+    /// The model `host` lacks the flag `arch-capabilities`. A cold start decides that, and a migration keeps it.
+    #[serde(default)]
+    pub hides_arch_capabilities: bool,
 }
 
 /// The part of [`Start`] that an agent needs of a process that it did not start.
@@ -180,6 +183,7 @@ mod tests {
             incarnation: Incarnation(7),
             hardware: Hardware::new(1),
             boot: boot_id().unwrap(),
+            hides_arch_capabilities: false,
         };
         let alive = run.create(&start).unwrap();
         assert_eq!(run.start().unwrap(), start);

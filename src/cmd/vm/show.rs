@@ -119,6 +119,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("gateway", &setup.gateway),
         ("DNS", &setup.dns),
         ("CPU flags", &now.cpu_flags),
+        ("removed flags", &now.cpu_flags_off),
         ("tags", &listed.tags),
     ];
     rows.extend(

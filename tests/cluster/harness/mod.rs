@@ -34,7 +34,7 @@ pub mod load;
 mod logs;
 pub mod metrics;
 pub mod nbd;
-mod ports;
+pub mod ports;
 pub mod released;
 pub mod served;
 pub mod sinks;

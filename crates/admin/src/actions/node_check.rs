@@ -165,7 +165,7 @@ impl CheckedNode {
             node: machine.name.to_string(),
             processor: Processor::among(&features)
                 .iter()
-                .flat_map(Processor::features)
+                .flat_map(Processor::names)
                 .map(Into::into)
                 .collect(),
             cpu_flags: flags.map(ToString::to_string).collect(),

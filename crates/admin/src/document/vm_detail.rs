@@ -133,8 +133,10 @@ pub struct VmHardware {
     pub nets: Vec<VmCard>,
     /// How its operating system is set up.
     pub guest: GuestSetup,
-    /// Flags that its processors have beyond their model.
+    /// Flags that its processors got at their last start, beyond their model.
     pub cpu_flags: Vec<String>,
+    /// Flags that are removed from its processors.
+    pub cpu_flags_off: Vec<String>,
     /// Its VM generation ID.
     pub vmgenid: Option<String>,
 }
@@ -314,6 +316,7 @@ impl VmHardware {
             hotplug: hardware.has_hotplug,
             guest: GuestSetup::new(hardware),
             cpu_flags: hardware.cpu_extras.iter().cloned().collect(),
+            cpu_flags_off: hardware.cpu_flags_off.iter().cloned().collect(),
             vmgenid: hardware.generation_id.map(|id| format!("{id:032x}")),
             template: hardware.hold == Some(Hold::Template),
             container: hardware.is_container,

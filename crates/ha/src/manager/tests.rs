@@ -610,12 +610,12 @@ fn maintenance_migrates_to_a_fitting_processor_and_otherwise_restarts() {
     ];
     for (others, has_host_cpu, expected) in cases {
         let mut state = vms(1);
-        state.vms.get_mut(&vm(0)).unwrap().spec.has_host_cpu = has_host_cpu;
+        state.vms.get_mut(&vm(0)).unwrap().spec.cpu.is_host = has_host_cpu;
         let mut cluster = Cluster::new(3, state);
         for _ in 0..3 {
             for (index, processor) in ["Intel a"].iter().chain(&others).enumerate() {
                 let (vendor, model) = processor.split_once(' ').unwrap();
-                let features = crate::Processor::new(vendor, model).features().into();
+                let features = crate::Processor::new(vendor, model, [].into_iter()).features().collect();
                 let host = Some(crate::Host { features, ..crate::Host::default() });
                 let capacity = Capacity { memory_mib: 64_000 - index as u64, host, ..Capacity::default() };
                 let placement = &cluster.state.vms[&vm(0)].placement;

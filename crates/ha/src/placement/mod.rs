@@ -222,7 +222,7 @@ pub fn destination(
     machines.retain(|node, _| Some(node) != present && to.is_none_or(|to| to == node));
     let place = choose(state, &machines, vm, true);
     match place.clone().or_else(NoPlace::last_resort).ok().and_then(|to| state.processor_mismatch(vm, &to)) {
-        Some(feature) => Err(NoPlace::Feature(feature.clone())),
+        Some(feature) => Err(NoPlace::Feature(feature)),
         None => place,
     }
 }

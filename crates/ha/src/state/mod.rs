@@ -14,7 +14,7 @@ mod tests;
 mod vm;
 
 pub use command::{Command, Done};
-pub use processors::Processor;
+pub use processors::{CpuUse, Processor};
 pub use rule::Rule;
 pub use step::{Batch, Step};
 pub use vm::{

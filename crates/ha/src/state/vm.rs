@@ -33,9 +33,9 @@ pub struct Spec {
     /// What no other VM on its machine may use, such as "a free TCP port 2222". It is derived like `needs`.
     #[serde(skip)]
     pub ports: BTreeSet<Feature>,
-    /// Its guest has all flags of its machine's processor. It is derived like `needs`.
+    /// What a live migration must keep. It is derived like `needs`.
     #[serde(skip)]
-    pub has_host_cpu: bool,
+    pub cpu: super::CpuUse,
     /// It is derived like `needs`.
     #[serde(skip)]
     pub startup: Startup,
@@ -64,7 +64,7 @@ impl Default for Spec {
             leave: Leave::Migrate,
             needs: BTreeSet::new(),
             ports: BTreeSet::new(),
-            has_host_cpu: false,
+            cpu: super::CpuUse::default(),
             startup: Startup::default(),
         }
     }

@@ -1,10 +1,10 @@
 //! What a machine must have for a VM.
 
 use super::{Firmware, Hardware, Link, MachineType};
-use cairn_ha::Feature;
+use cairn_ha::{CpuUse, Feature};
 use std::collections::BTreeSet;
 
-/// QEMU's names of the flags that a new VM gets if all machines have them. No level of x86-64 includes them.
+/// QEMU's names of the flags that a VM gets at a cold start if all machines have them. No level of x86-64 includes them.
 #[rustfmt::skip]
 pub const CPU_EXTRAS: &[&str] = &[
     // Defences against speculative execution, of Intel and of AMD.
@@ -17,6 +17,10 @@ pub const CPU_EXTRAS: &[&str] = &[
     "kvm-pv-unhalt", "kvm-pv-tlb-flush", "kvm-pv-ipi",
     "rdrand", "erms", "fsgsbase", "pdpe1gb",
 ];
+
+/// The flag `arch-capabilities`, and those that depend on it.
+pub const ARCH_CAPABILITIES: &[&str] =
+    &["arch-capabilities", "rdctl-no", "ibrs-all", "mds-no", "taa-no", "pschange-mc-no"];
 
 /// One thing that a VM needs, and a machine may have.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,16 +82,25 @@ impl Hardware {
             .collect()
     }
 
+    fn level_flags(&self) -> impl Iterator<Item = &'static str> {
+        self.cpu.flags().filter(|flag| !self.cpu_flags_off.contains(*flag))
+    }
+
     /// The flags that its processors have beyond `qemu64`. With the host's model there is none to name.
     pub fn cpu_flags(&self) -> impl Iterator<Item = &'static str> {
         let has = |flag: &&str| self.cpu != super::CpuModel::Host && self.cpu_extras.contains(*flag);
-        self.cpu.flags().chain(CPU_EXTRAS.iter().copied().filter(has))
+        self.level_flags().chain(CPU_EXTRAS.iter().copied().filter(has))
     }
 
-    /// What its machine must have, besides memory and bridges.
+    /// What its running guest uses of the processor.
+    pub fn cpu_use(&self) -> CpuUse {
+        CpuUse { is_host: self.cpu == super::CpuModel::Host, extras: self.cpu_extras.clone() }
+    }
+
+    /// What its machine must have for a start, besides memory and bridges.
     pub fn needs(&self) -> BTreeSet<Feature> {
         let mut needs = vec![Need::Qemu, Need::Machine(self.machine.clone())];
-        needs.extend(self.cpu_flags().map(Need::CpuFlag));
+        needs.extend(self.level_flags().map(Need::CpuFlag));
         needs.extend((self.firmware != Firmware::Bios).then_some(Need::Uefi));
         needs.extend(self.has_secure_boot.then_some(Need::SecureBoot));
         needs.extend(self.tpm.as_ref().map(|_| Need::Tpm));

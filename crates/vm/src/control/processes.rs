@@ -99,8 +99,13 @@ impl Processes {
     /// incarnation as failed.
     pub fn spawn(&mut self, vm: &VmName, incarnation: Incarnation, hardware: &Hardware) -> io::Result<()> {
         let run = self.run_dir(incarnation);
-        let start =
-            Start { vm: vm.clone(), incarnation, hardware: hardware.clone(), boot: self.boot.clone() };
+        let start = Start {
+            vm: vm.clone(),
+            incarnation,
+            hardware: hardware.clone(),
+            boot: self.boot.clone(),
+            hides_arch_capabilities: false,
+        };
         let alive = run.create(&start)?;
         let log_file = self.layout.log_dir().join(format!("vm.{vm}.log"));
         let log = File::options().append(true).create(true).open(log_file)?;

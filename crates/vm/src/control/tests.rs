@@ -21,7 +21,13 @@ fn layout(dir: &tempfile::TempDir) -> Layout {
 
 fn start() -> Start {
     let vm: VmName = "web".parse().unwrap();
-    Start { vm, incarnation: SEVEN, hardware: Hardware::new(1), boot: boot_id().unwrap() }
+    Start {
+        vm,
+        incarnation: SEVEN,
+        hardware: Hardware::new(1),
+        boot: boot_id().unwrap(),
+        hides_arch_capabilities: false,
+    }
 }
 
 async fn next(events: &mut tokio::sync::mpsc::UnboundedReceiver<Event>) -> Event {

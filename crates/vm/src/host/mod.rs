@@ -1,6 +1,7 @@
 //! The machine under the guests. Its owner reloads firewalls, restarts networks and removes packages at any time, so the node
 //! agent keeps checking it, and repairs what belongs to cairn.
 
+pub(crate) mod cpu_choice;
 pub(crate) mod devices;
 pub(crate) mod firewall;
 mod ports;

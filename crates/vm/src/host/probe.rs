@@ -1,11 +1,11 @@
 //! Finds what this machine has of the things that VMs need.
 
 use super::devices::Devices;
-use crate::program::{find, output};
+use crate::program::{ProgramError, find, output};
 use crate::qemu::command::{Accelerator, PROGRAM, has_uefi, has_uefi_files, uefi_files};
 use crate::qemu::fence::Fence;
 use cairn_ha::{Feature, Processor};
-use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, Need};
+use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, MachineType, Need};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -57,14 +57,11 @@ impl Probe {
         let stamp = (accelerator, [qemu, PACKAGES.into()].map(stamp));
         let has_changed = self.stamp.replace(stamp) != Some(stamp);
         if has_changed || self.failed_at.is_some_and(|at| at.elapsed() >= RETRY) {
-            let machine = format!("none,accel={}", accelerator.name());
-            let arguments =
-                ["-machine", &machine, "-nodefaults", "-no-user-config", "-display", "none", "-qmp", "stdio"];
-            let answers = output(PROGRAM, "qemu-system-x86", &arguments, QUESTIONS.to_owned()).await;
-            if has_changed && let Err(error) = &answers {
+            let offered = ask_as_for_new_vm().await;
+            if has_changed && let Err(error) = &offered {
                 tracing::error!("this machine cannot start VMs: {error}");
             }
-            self.of_qemu = features(&answers.unwrap_or_default());
+            self.of_qemu = offered.unwrap_or_default();
             self.failed_at = self.of_qemu.is_empty().then(Instant::now);
             let variables = std::fs::read(uefi_files(true)[1]).unwrap_or_default();
             self.of_qemu.extend(trusts_2023(&variables).then(|| Need::SecureBoot2023.into()));
@@ -94,6 +91,26 @@ impl Probe {
             .map(Feature::from)
             .chain(self.of_qemu.iter().cloned())
             .collect()
+    }
+}
+
+/// What QEMU offers a VM of a machine type. That matters: older types keep flags that QEMU has withdrawn since.
+pub(super) async fn ask(machine: Option<&MachineType>) -> Result<BTreeSet<Feature>, ProgramError> {
+    let machine = machine.map_or_else(|| "none".to_owned(), ToString::to_string);
+    let line = format!(
+        "-machine {machine},accel={} -S -m 2 -nodefaults -no-user-config -display none -qmp stdio",
+        Accelerator::select().name()
+    );
+    Ok(features(
+        &output(PROGRAM, "qemu-system-x86", &Vec::from_iter(line.split(' ')), QUESTIONS.to_owned()).await?,
+    ))
+}
+
+/// The same for the type of new VMs, or for none if this QEMU lacks that.
+pub(super) async fn ask_as_for_new_vm() -> Result<BTreeSet<Feature>, ProgramError> {
+    match ask(Some(&MachineType::default())).await {
+        Err(ProgramError::Failed { .. }) => ask(None).await,
+        offered => offered,
     }
 }
 
@@ -143,7 +160,7 @@ mod tests {
             ["smep", "spec-ctrl"].map(|flag| offered.contains(&Need::CpuFlag(flag).into())),
             [true, false]
         );
-        assert_eq!(Processor::among(&offered).unwrap().features()[0].as_str(), "CPU vendor AuthenticAMD");
+        assert_eq!(Processor::among(&offered).unwrap().names()[0].as_str(), "CPU vendor AuthenticAMD");
     }
 
     #[test]

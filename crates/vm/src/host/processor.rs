@@ -1,47 +1,24 @@
 //! Names the processor that guests get on this machine.
 
-use crate::qemu::command::Accelerator;
 use cairn_ha::Processor;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
-/// Machines with different releases compare the result, so it is a fixed hash: FNV-1a.
-fn named<'a>(vendor: &str, model: &str, flags: impl Iterator<Item = &'a str>) -> Processor {
-    let bytes = std::collections::BTreeSet::from_iter(flags).into_iter().flat_map(str::bytes);
-    let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    Processor::new(vendor, &format!("{model:.36} (flags {hash:08x})"))
-}
-
-/// By QEMU's expansion of the model `max`, which also depends on QEMU and the kernel. Placement uses this.
+/// By QEMU's expansion of the model `max`, which also depends on QEMU and the kernel. `/proc/cpuinfo` has flags that no
+/// guest sees, and that differ with the settings of the firmware.
 pub(super) fn of_expansion(props: &Value) -> Option<Processor> {
     let flags = props.as_object()?.iter().filter(|(_, value)| **value == true).map(|(flag, _)| flag.as_str());
-    Some(named(props["vendor"].as_str()?, props["model-id"].as_str()?, flags))
+    let flags = BTreeSet::from_iter(flags);
+    // Machines with different releases compare the result, so it is a fixed hash: FNV-1a.
+    let bytes = flags.iter().flat_map(|flag| flag.bytes());
+    let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let model = format!("{:.36} (flags {hash:08x})", props["model-id"].as_str()?);
+    // A hundred details of nested virtualisation would not fit into a machine's features.
+    let named = flags.into_iter().filter(|flag| !flag.starts_with("vmx-"));
+    Some(Processor::new(props["vendor"].as_str()?, &model, named))
 }
 
-fn of_cpuinfo(text: &str) -> Option<Processor> {
-    let field = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix(": "));
-    Some(named(field("vendor_id")?, field("model name")?, field("flags")?.split(' ')))
-}
-
-/// For the two processes of a migration, which check again. An emulated processor is the same everywhere.
-pub(crate) fn physical() -> Option<Processor> {
-    of_cpuinfo(
-        &std::fs::read_to_string("/proc/cpuinfo")
-            .ok()
-            .filter(|_| Accelerator::select() == Accelerator::Kvm)?,
-    )
-}
-
-#[test]
-fn only_the_model_host_needs_equal_flags() {
-    let of = |vendor, flags| {
-        of_cpuinfo(&format!(
-            "vendor_id\t: {vendor}\nmodel\t\t: 85\nmodel name\t: Some CPU\nflags\t\t: {flags}\n"
-        ))
-        .unwrap()
-    };
-    let source = of("GenuineIntel", "fpu avx");
-    let fits = |target| [false, true].map(|has_host_cpu| source.mismatch(&target, has_host_cpu).is_none());
-    assert_eq!(fits(of("GenuineIntel", "avx fpu")), [true, true]);
-    assert_eq!(fits(of("GenuineIntel", "fpu")), [true, false]);
-    assert_eq!(fits(of("AuthenticAMD", "fpu avx")), [false, false]);
+/// As this machine reports it for placement, so that the receiver of a guest comes to the same verdict.
+pub(crate) async fn current() -> Option<Processor> {
+    Processor::among(&super::probe::ask_as_for_new_vm().await.ok()?)
 }

@@ -47,9 +47,12 @@ pub enum Message {
         /// The size that it knows of the disk in each slot, in bytes. A paused guest has not learnt of a new one.
         #[serde(default, with = "Since::<2>")]
         sizes: BTreeMap<u8, u64>,
-        /// The processor on which it runs with KVM.
+        /// The processor on which it runs.
         #[serde(default, with = "Since::<3>")]
         processor: Option<cairn_ha::Processor>,
+        /// See [`crate::run_dir::Start::hides_arch_capabilities`].
+        #[serde(default, with = "Since::<4>")]
+        hides_arch_capabilities: bool,
     },
     /// QEMU waits for the guest.
     Ready,

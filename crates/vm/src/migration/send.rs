@@ -62,13 +62,17 @@ pub(crate) async fn prepare_with(
     let peer = EntityName::new(EntityKind::Client, migration.to.as_str()).map_err(io::Error::other)?;
     let (told, mut news) = mpsc::unbounded_channel();
     let link = Link::connect(options.identity.clone(), peer, addrs, run.file(OUTGOING), told)?;
+    // A receiver of level 3 would compare it with its /proc/cpuinfo.
+    let is_comparable = client.map().is_some_and(|map| map.levels.cluster >= cairn_types::Level(4));
+    let processor = if is_comparable { crate::host::processor::current().await } else { None };
     let is_paused = is_paused(&qmp.execute("query-status", json!({})).await?);
     link.tell(Message::Guest {
         hardware: Box::new(start.hardware.clone()),
         accelerator: Accelerator::select(),
         is_paused,
         sizes,
-        processor: crate::host::processor::physical(),
+        processor,
+        hides_arch_capabilities: start.hides_arch_capabilities,
     });
     match timeout(READY_TIMEOUT, news.recv()).await {
         Ok(Some(LinkEvent::Message(Message::Ready))) => {}

@@ -7,8 +7,8 @@ use crate::qemu::command::Accelerator;
 use crate::qemu::network::attract;
 use crate::qemu::qmp::Qmp;
 use cairn_ha::guard::Event;
-use cairn_ha::{Command, End};
-use cairn_mon_api::{Request, VmCommand};
+use cairn_ha::{Command, End, Processor};
+use cairn_mon_api::{Hardware, Request, VmCommand};
 use cairn_mon_client::CallError;
 use serde_json::json;
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub(super) struct Arrival {
     /// Connection to QEMU, until the guest runs.
     qmp: Option<Arc<Qmp>>,
     is_complete: bool,
+    /// The processor that the guest has had, until this one is compared with it.
+    pub processor: Option<Processor>,
 }
 
 /// Where a guest goes.
@@ -56,6 +58,17 @@ fn forward(mut news: mpsc::UnboundedReceiver<LinkEvent>, inputs: mpsc::Unbounded
             let _ = inputs.send(Input::Link(news));
         }
     });
+}
+
+/// Refuses a guest that uses more of its processor than this machine has.
+pub(super) async fn check_processor(from: &Processor, hardware: &Hardware) -> Result<(), StartError> {
+    match crate::host::processor::current().await.and_then(|here| from.mismatch(&here, &hardware.cpu_use())) {
+        Some(needed) => {
+            let why = format!("it runs with {needed}, which this machine does not have");
+            Err(StartError::Move(MoveError::Refused(why)))
+        }
+        None => Ok(()),
+    }
 }
 
 impl Driver {
@@ -86,8 +99,15 @@ impl Driver {
     /// Handles what the process on the other machine says.
     pub(super) fn follow_link(&mut self, news: LinkEvent) -> Option<Event> {
         match news {
-            LinkEvent::Message(Message::Guest { hardware, accelerator, is_paused, sizes, processor }) => {
-                let has_host_cpu = hardware.cpu == cairn_mon_api::hardware::CpuModel::Host;
+            LinkEvent::Message(Message::Guest {
+                hardware,
+                accelerator,
+                is_paused,
+                sizes,
+                processor,
+                hides_arch_capabilities,
+            }) => {
+                self.start.hides_arch_capabilities = hides_arch_capabilities;
                 self.set_hardware(*hardware);
                 self.is_paused = is_paused;
                 let own = Accelerator::select();
@@ -95,12 +115,7 @@ impl Driver {
                     let why = format!("its processors are {accelerator:?}, and here they would be {own:?}");
                     return Some(self.cannot_receive(&StartError::Move(MoveError::Refused(why))));
                 }
-                if let Some((there, here)) = processor.zip(crate::host::processor::physical())
-                    && let Some(needed) = there.mismatch(&here, has_host_cpu)
-                {
-                    let why = format!("it runs with {needed}, which this machine does not have");
-                    return Some(self.cannot_receive(&StartError::Move(MoveError::Refused(why))));
-                }
+                self.arrival.processor = processor.filter(|processor| !processor.flags().is_empty());
                 self.open_disks(Some(sizes));
             }
             LinkEvent::Message(Message::Stopped) => {

@@ -154,6 +154,10 @@ fn arguments_with(
     }
     line.add("-machine", machine);
     let mut cpu = cpu(hardware, accelerator);
+    cpu.extend(hardware.cpu_flags_off.iter().map(|flag| format!(",-{flag}")));
+    cpu.extend(
+        (start.hides_arch_capabilities && hardware.cpu == CpuModel::Host).then_some(",-arch-capabilities"),
+    );
     if hardware.os == Os::Windows {
         // The emulator does not start with them.
         cpu.extend((accelerator == Accelerator::Kvm).then_some(HYPER_V));
@@ -349,6 +353,7 @@ mod tests {
             vm: "web".parse().unwrap(),
             incarnation: Incarnation(42),
             boot: String::new(),
+            hides_arch_capabilities: false,
             hardware: Hardware {
                 cpus: 2,
                 firmware,

@@ -1,6 +1,7 @@
 //! The hardware of a new VM: the best that all machines can give it.
 
 use crate::actions::prelude::*;
+use cairn_ha::Processor;
 use cairn_machine::device::random_uuid;
 use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, DiskTransport, Need};
 use cairn_mon_api::{Hardware, NodeStatus};
@@ -58,7 +59,6 @@ pub(crate) async fn renew(admin: &Admin, hardware: &mut Hardware) -> anyhow::Res
         ));
     } else if hardware.cpu != CpuModel::Host {
         hardware.cpu = shared_cpu(&machines);
-        hardware.cpu_extras = shared_extras(&machines).map(str::to_owned).collect();
     }
     hardware.generation_id.get_or_insert(u128::from_le_bytes(random_uuid()));
     Ok(())
@@ -69,7 +69,22 @@ pub(crate) async fn new_hardware(admin: &Admin) -> anyhow::Result<Hardware> {
     let mut hardware = Hardware { cpus: CPUS, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
     (hardware.guest.restarts_on_panic, hardware.has_4k_blocks, hardware.has_hotplug) = (true, true, true);
     renew(admin, &mut hardware).await?;
+    hardware.cpu_extras = shared_extras(&reports(admin).await?).map(str::to_owned).collect();
     Ok(hardware)
+}
+
+/// Refuses the name of a flag that no machine has. QEMU would not start with a misspelt one.
+pub(crate) async fn check_cpu_flag(admin: &Admin, flag: &str) -> anyhow::Result<()> {
+    let machines = reports(admin).await?;
+    let mut processors =
+        machines.iter().flat_map(|it| &it.report).flat_map(|it| Processor::among(&it.guest_features));
+    if processors.any(|processor| processor.flags().contains(flag)) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "no machine offers the CPU flag '{}': use QEMU's name, as `qemu-system-x86_64 -cpu help` lists it",
+        flag.escape_debug()
+    )))
 }
 
 /// For a VM with Secure Boot that gets its variables from the machine on which it first starts.

@@ -34,6 +34,9 @@ pub(super) struct Settings {
     /// CPU model; a new VM has the highest level that all machines support
     #[arg(long, value_name = "MODEL")]
     cpu: Option<Cpu>,
+    /// Remove a CPU flag with -NAME, or allow it again with +NAME; may be repeated
+    #[arg(long, value_name = "FLAG", value_parser = parse_cpu_flag, value_delimiter = ',', allow_hyphen_values = true)]
+    cpu_flag: Vec<CpuFlag>,
     /// QEMU's machine type, of q35 or i440fx; a new VM has pc-q35-7.2
     #[arg(long, value_name = "TYPE")]
     machine_type: Option<MachineType>,
@@ -98,6 +101,19 @@ pub(super) struct Settings {
     /// Start delay: seconds for which VMs with a higher start order wait when it runs
     #[arg(long, value_name = "SECONDS")]
     start_delay: Option<u16>,
+}
+
+#[derive(Clone)]
+struct CpuFlag {
+    name: String,
+    is_off: bool,
+}
+
+fn parse_cpu_flag(text: &str) -> Result<CpuFlag, &'static str> {
+    let name = text
+        .strip_prefix(['-', '+'])
+        .ok_or("must begin with - to remove the flag, or + to allow it again")?;
+    Ok(CpuFlag { name: name.to_owned(), is_off: text.starts_with('-') })
 }
 
 #[derive(Clone, Copy)]
@@ -178,9 +194,17 @@ impl Settings {
         self.tpm.map(|it| it == Switch::On)
     }
 
+    async fn check_cpu_flags(&self, admin: &Admin) -> anyhow::Result<()> {
+        for flag in self.cpu_flag.iter().filter(|flag| flag.is_off) {
+            super::defaults::check_cpu_flag(admin, &flag.name).await?;
+        }
+        Ok(())
+    }
+
     /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
+        self.check_cpu_flags(admin).await?;
         let mut hardware = Hardware { nets, ..new_hardware(admin).await? };
         hardware.cloud_init.is_on_usb = self.os().is_some_and(|os| os != Os::Linux);
         if self.os() == Some(Os::Windows) {
@@ -199,6 +223,7 @@ impl Settings {
             memory,
             cpus,
             cpu,
+            ref cpu_flag,
             ref machine_type,
             panic_device,
             disk_transport,
@@ -236,6 +261,13 @@ impl Settings {
             Some(Cpu::V4) => CpuModel::V4,
             Some(Cpu::Host) => CpuModel::Host,
         };
+        for CpuFlag { name, is_off } in cpu_flag {
+            if *is_off {
+                hardware.cpu_flags_off.insert(name.clone())
+            } else {
+                hardware.cpu_flags_off.remove(name)
+            };
+        }
         if let Some(machine) = machine_type {
             hardware.machine = machine.clone();
         }
@@ -281,7 +313,7 @@ pub struct Set {
     /// Remove a tag; may be repeated
     #[arg(long, value_name = "TAG", value_parser = parse_tag, value_delimiter = ',')]
     untag: Vec<String>,
-    /// Give it the CPU model, CPU flags and devices that a new VM would get on the present machines
+    /// Give it the CPU model and devices that a new VM would get on the present machines
     #[arg(long)]
     renew_hardware: bool,
     /// Add this image as a disk
@@ -357,6 +389,7 @@ impl Action for Set {
         if admin.is_local() && !admin.command().contains(" --") {
             bail!("say what to change, such as `cairn vm set {name} --memory 4GiB`");
         }
+        self.settings.check_cpu_flags(admin).await?;
         let mut new = Vec::new();
         for image in &self.attach {
             new.push(writable(admin, name, image).await?);

@@ -5,7 +5,7 @@ use super::{images, misfit, refused, spec_of};
 use crate::service::Refusal;
 use crate::service::services::ServiceDraft;
 use cairn_ha::{Command, Incarnation, Phase, Spec, Vm, VmName};
-use cairn_mon_api::hardware::{Change, CpuModel, Disk, DiskKind};
+use cairn_mon_api::hardware::{Change, Disk, DiskKind};
 use cairn_mon_api::{Hardware, MovedDisk, Running, VmMap};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeSet;
@@ -55,6 +55,10 @@ pub(super) fn report(map: &mut VmMap, name: &VmName, mut running: Running) -> Re
     let (_, next) = find_newest(map, name, running.incarnation)?;
     running.hardware.check().map_err(misfit)?;
     running.hardware.take_names_of(&next);
+    if next.cpu_extras != running.hardware.cpu_extras {
+        map.hardware
+            .insert(name.clone(), Hardware { cpu_extras: running.hardware.cpu_extras.clone(), ..next });
+    }
     keep(map, name, running);
     Ok(())
 }
@@ -131,7 +135,7 @@ pub(super) fn set_needs(vm: &mut Vm, next: &Hardware, running: Option<&Running>)
     vm.spec.needs = next.needs();
     vm.spec.ports = next.host_ports();
     vm.spec.startup = next.startup;
-    vm.spec.has_host_cpu = running.map_or(next, |it| &it.hardware).cpu == CpuModel::Host;
+    vm.spec.cpu = running.map_or(next, |it| &it.hardware).cpu_use();
     if let Some(Running { hardware, .. }) = running {
         vm.spec.memory_mib = vm.spec.memory_mib.max(hardware.total_memory_mib());
         vm.spec.bridges.extend(hardware.bridges());

@@ -117,14 +117,15 @@ impl Live {
             // A restart would not change it.
             hardware.disk_transport = whole.hardware.disk_transport;
         }
-        let is_pending = !hardware.changes_to(&whole.hardware).is_empty();
+        let differs = !hardware.changes_to(&whole.hardware).is_empty()
+            || hardware.cpu_extras != whole.hardware.cpu_extras;
         let running = Running {
             incarnation,
             hardware,
             note,
             moved_percent: self.relocation.as_mut().map(Relocation::report),
         };
-        if whole.running.map_or(is_pending, |known| known != running) {
+        if whole.running.map_or(differs, |known| known != running) {
             self.client.mon().change(Request::Vm(VmCommand::Runs(Box::new((vm, running))))).await?;
         }
         Ok(())
