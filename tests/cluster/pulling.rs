@@ -121,10 +121,42 @@ fn a_pool_arrives_as_it_was_whenever_the_pull_is_killed() {
     sh(host, "cairn bench image vms/clone5 --workload randwrite --ops 1 --force");
     let verify = "image pull rbd/clone5 --to vms --ceph-conf ceph/ceph.conf --id test --verify";
     host.refused_after_steps(&verify.split(' ').collect::<Vec<_>>(), "its content differs");
+}
+
+#[test]
+fn a_source_that_changes_or_goes_is_noticed() {
+    let hosts = beside_ceph();
+    let host = &hosts.all()[0];
+    let changes = [
+        ("written", "rbd bench --io-type write --io-total 4K written"),
+        ("returned", "rbd snap rollback --no-progress returned@a"),
+        ("grown", "rbd resize --no-progress --size 8 grown"),
+        ("labelled", "rbd image-meta set labelled key value"),
+    ];
+    for (name, _) in changes {
+        in_ceph(
+            host,
+            &format!(
+                "rbd create --size 4 {name}; rbd snap create {name}@a; rbd bench --io-type write --io-total 8K {name}"
+            ),
+        );
+    }
+    assert_eq!([pull(host, "").len(), pull(host, "--verify").len(), pull(host, "").len()], [4; 3]);
+    let of = |name: &str| PULL.replace("pull rbd", &format!("pull rbd/{name}"));
+    for (name, change) in changes {
+        in_ceph(host, change);
+        host.refused(&of(name).split(' ').collect::<Vec<_>>(), "after its copy was finished");
+    }
+
+    in_ceph(host, "rbd create --size 4 gone");
+    sh(host, &format!("cairn {} --no-finish", of("gone")));
+    in_ceph(host, "rbd snap purge --no-progress gone; rbd rm --no-progress gone");
+    assert_eq!(pull(host, "--abort")[0]["name"], "vms/gone.pulling");
+    assert!(pull(host, "--abort").is_empty() && !host.ok(&["image", "ls", "vms"]).contains("gone"));
 
     in_ceph(host, "rbd create --size 4 other; rbd create --size 4 taken");
     sh(host, "cairn image create vms/taken --size 1MiB");
-    host.refused(&verify.replace("clone5", "taken").split(' ').collect::<Vec<_>>(), "is not its copy");
+    host.refused(&of("taken").split(' ').collect::<Vec<_>>(), "is not its copy");
     let other = "cairn image pull rbd/other --to vms --ceph-conf ceph/ceph.conf --id test";
     sh(host, &format!("{other} --no-finish && {other} --abort && ! cairn image ls vms | grep other"));
     assert_eq!(in_ceph(host, "rbd snap ls other; rbd snap ls taken"), "");

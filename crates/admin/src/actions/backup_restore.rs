@@ -55,6 +55,9 @@ impl Action for Restore {
             _ if is_for_vms => Err(invalid(
                 "--replace, --unique, --force and --start are only for VMs; a restore makes new images",
             )),
+            (Name::Image(_), Some(_)) if self.pool.is_some() => {
+                Err(invalid("--as names the pool: leave --pool out"))
+            }
             (_, None) | (Name::Image(_), Some(Name::Image(_))) => Ok(()),
             (Name::Image(_), _) => Err(invalid("--as must be POOL/IMAGE")),
             (Name::Group(_), _) => {

@@ -238,8 +238,10 @@ impl Selection {
     /// The error for a VM of which it finds nothing.
     pub fn lacks(&self, name: &Name) -> anyhow::Error {
         let which = self.id.map(|id| format!(" {id}")).unwrap_or_default();
+        let group =
+            if matches!(name, Name::Image(_)) { ", and an image of a group by that group" } else { "" };
         missing(format!(
-            "there is no backup{which} of {}; `cairn backup ls` lists all, by the names that they had then",
+            "there is no backup{which} of {}; `cairn backup ls` lists all, by the names that they had then{group}",
             name.in_words()
         ))
     }

@@ -23,7 +23,6 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("shmem", "shared memory"),
     ("vsock", "vsock device"),
     ("iommu", "virtual IOMMU"),
-    ("watchdog", "watchdog"),
     ("iotune", "I/O limits"),
     ("wwn", "WWNs of disks"),
     ("blockio", "sector sizes of disks"),
@@ -39,7 +38,7 @@ const KNOWN: &str = "name uuid hwuuid genid title description metadata/* memory 
     os@firmware os/type os/loader os/nvram/* os/boot os/bootmenu os/firmware/* os/smbios features features/acpi features/apic \
     features/pae features/vmport features/smm features/hyperv/* cpu cpu/model cpu/vendor cpu/feature clock@offset clock/timer \
     on_poweroff on_reboot on_crash pm/* seclabel/* iothreads devices devices/emulator devices/controller/* devices/input/* \
-    devices/memballoon/* devices/rng/* devices/panic/* devices/audio/* devices/video/* devices/console/* devices/serial/* \
+    devices/memballoon/* devices/rng/* devices/panic/* devices/watchdog/* devices/audio/* devices/video/* devices/console/* devices/serial/* \
     devices/channel/* devices/graphics/* devices/tpm/* devices/disk@type,device,snapshot,model \
     devices/disk/driver@name,type,cache,io,discard,detect_zeroes,iothread,queues,error_policy devices/disk/source/* \
     devices/disk/auth/* devices/disk/backingStore/* devices/disk/target@dev,bus,tray,rotation_rate devices/disk/address \
@@ -93,6 +92,19 @@ pub fn parse(text: &str) -> anyhow::Result<Definition> {
         || devices.all("interface").any(|nic| nic.child("boot").has("order", "1"))
     {
         vm.leave_out("network boot");
+    }
+    if devices.all("watchdog").any(|watchdog| watchdog.get("action").is_some_and(|action| action != "reset"))
+    {
+        vm.leave_out("action of the watchdog, which resets it here");
+    }
+    for (event, usual) in [("on_poweroff", "destroy"), ("on_reboot", "restart")] {
+        if text(event).is_some_and(|action| action != usual) {
+            vm.leave_out(format!("<{event}>"));
+        }
+    }
+    let current = domain.child("currentMemory");
+    if current.exists() && memory(current).is_ok_and(|bytes| bytes < vm.memory) {
+        vm.leave_out("the balloon's size: it gets all of its memory");
     }
     if cpu.child("feature").exists() {
         vm.leave_out("CPU flags");

@@ -83,6 +83,22 @@ enum Source {
     Image(Spec),
 }
 
+impl Source {
+    fn pool(&self) -> &str {
+        match self {
+            Source::Pool(pool) | Source::Namespace(pool, _) | Source::Image(Spec { pool, .. }) => pool,
+        }
+    }
+
+    fn has(&self, image: &Spec) -> bool {
+        match self {
+            Source::Pool(pool) => *pool == image.pool,
+            Source::Namespace(pool, namespace) => (pool, namespace) == (&image.pool, &image.namespace),
+            Source::Image(spec) => spec == image,
+        }
+    }
+}
+
 fn parse_source(text: &str) -> Result<Source, &'static str> {
     let wrong = "must be POOL, POOL/NAMESPACE/, POOL/IMAGE or POOL/NAMESPACE/IMAGE, without a snapshot";
     let image = |pool: &str, namespace: &str, image: &str| {
@@ -154,7 +170,7 @@ impl Pull {
         &self,
         admin: &Admin,
         rbd: &'a Rbd,
-        failures: &mut Vec<String>,
+        failures: &mut Failures,
     ) -> anyhow::Result<Vec<Job<'a>>> {
         let chosen = self.chosen(admin, rbd).await.context("cannot list the images in Ceph")?;
         let (mut jobs, mut seen, mut names) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
@@ -168,7 +184,7 @@ impl Pull {
                         next = info.parent.clone().filter(|parent| !parent.trash).map(|parent| parent.spec);
                         line.push((spec, info));
                     }
-                    Err(error) => failures.push(format!("{spec}: {}", sentence(&error))),
+                    Err(error) => failures.push((spec, error)),
                 }
             }
             for (spec, info) in line.into_iter().rev() {
@@ -197,9 +213,8 @@ impl Pull {
     async fn advance(&self, rbd: &Rbd, job: &mut Job<'_>, earlier: &[Job<'_>]) -> anyhow::Result<()> {
         let transfer = &mut job.transfer;
         if transfer.is_finished() {
-            transfer.remove_temporary(None).await?;
             if job.is_implied {
-                return Ok(());
+                return transfer.remove_temporary(None).await;
             }
             transfer.check_source_rests().await?;
             return if self.verify { transfer.verify(None).await } else { Ok(()) };
@@ -232,7 +247,7 @@ impl Pull {
             (job.pause, job.round_at, before) =
                 (Some(if is_finished { began.elapsed() } else { took }), Some(Instant::now()), took);
             if is_finished {
-                return transfer.remove_temporary(None).await;
+                return transfer.check_source_rests().await;
             }
             if is_last && !may_finish {
                 break;
@@ -241,7 +256,7 @@ impl Pull {
         Ok(())
     }
 
-    async fn pull<'a>(&self, rbd: &Rbd, mut jobs: Vec<Job<'a>>, failures: &mut Vec<String>) -> Vec<Job<'a>> {
+    async fn pull<'a>(&self, rbd: &Rbd, mut jobs: Vec<Job<'a>>, failures: &mut Failures) -> Vec<Job<'a>> {
         let mut is_first = true;
         while is_first || self.wait && jobs.iter().any(|job| !job.transfer.is_finished() && !job.is_implied) {
             let mut passed = Vec::new();
@@ -257,7 +272,7 @@ impl Pull {
                         passed.push(job);
                     }
                     Ok(()) => passed.push(job),
-                    Err(error) => failures.push(format!("{}: {}", job.transfer.source, sentence(&error))),
+                    Err(error) => failures.push((job.transfer.source, error)),
                 }
             }
             (jobs, is_first) = (passed, false);
@@ -267,6 +282,60 @@ impl Pull {
         }
         jobs
     }
+
+    async fn give_up(&self, admin: &Admin, jobs: Vec<Job<'_>>, mut failures: Failures) -> Outcome<Self> {
+        let mut images = Vec::new();
+        let mut removed = |source: &Spec, name| {
+            images.push(PulledImage {
+                source: source.to_string(),
+                name,
+                state: "removed",
+                writer: None,
+                pause_ms: None,
+            });
+        };
+        for Job { mut transfer, .. } in jobs.into_iter().rev().filter(|job| !job.is_implied) {
+            let name = transfer.full_name();
+            match transfer.abort().await {
+                Ok(true) => removed(&transfer.source, name),
+                Ok(false) => {}
+                Err(error) => failures.push((transfer.source, error)),
+            }
+        }
+        // Ceph no longer lists the sources of what is left.
+        for source in &self.sources {
+            for pool in image::namespaces(&self.pool_for(admin, source.pool()).await?).await? {
+                for orphan in
+                    Transfer::unfinished(&pool).await?.into_iter().filter(|it| source.has(&it.source))
+                {
+                    failures.retain(|(spec, _)| *spec != orphan.source);
+                    match orphan.remove().await {
+                        Ok(()) => removed(&orphan.source, orphan.full_name()),
+                        Err(error) => failures.push((orphan.source, error)),
+                    }
+                }
+            }
+        }
+        report("give up", &failures)?;
+        let text = match images.len() {
+            0 => "No copy was unfinished, and Ceph has no snapshot of a pull.".to_owned(),
+            count => format!(
+                "Removed the unfinished copies of {}, and their snapshots in Ceph.",
+                text::counted(count as u64, "image")
+            ),
+        };
+        done(text, Pulled { images })
+    }
+}
+
+type Failures = Vec<(Spec, anyhow::Error)>;
+
+fn report(verb: &str, failures: &Failures) -> anyhow::Result<()> {
+    let mut lines =
+        failures.iter().map(|(source, error)| format!("cannot {verb} {source}: {}", sentence(error)));
+    let Some(first) = lines.next() else { return Ok(()) };
+    lines.for_each(|line| progress::note(&line));
+    bail!(first)
 }
 
 fn note_losses(transfer: &Transfer<'_>, has_parent: bool) {
@@ -323,49 +392,34 @@ impl Action for Pull {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (rbd, mut failures) = (self.rbd()?, Vec::new());
-        let mut jobs = admin.interruptible(Box::pin(self.plan(admin, &rbd, &mut failures))).await?;
-        let mut lines = Vec::new();
+        let jobs = admin.interruptible(Box::pin(self.plan(admin, &rbd, &mut failures))).await?;
         if self.abort {
-            for Job { transfer, .. } in jobs.iter_mut().rev().filter(|job| !job.is_implied) {
-                transfer.abort().await.with_context(|| format!("cannot give up {}", transfer.source))?;
-            }
-            jobs.retain(|job| !job.is_implied);
-            lines.push(
-                "The copies that were not finished are removed, and so are the snapshots in Ceph.".to_owned(),
-            );
-        } else {
-            let pulled = async { anyhow::Ok(self.pull(&rbd, jobs, &mut failures).await) };
-            jobs = admin
-                .interruptible(Box::pin(pulled))
-                .await
-                .context("repeat the command to go on, or add --abort")?;
-            lines.extend(
-                jobs.iter().filter(|job| !self.wait || !job.transfer.is_finished()).map(Job::describe),
-            );
-            let finished = jobs.iter().filter(|job| job.transfer.is_finished()).count();
-            let verified = if self.verify { " All copies are verified." } else { "" };
-            let advice = if finished < jobs.len() {
-                " To finish the others, stop their guests and pull again."
-            } else {
-                ""
-            };
-            let all = text::counted(jobs.len() as u64, "image");
-            lines.push(format!("Finished {finished} of {all}.{verified}{advice}"));
+            return self.give_up(admin, jobs, failures).await;
         }
-        if let Some((first, others)) = failures.split_first() {
-            lines.pop();
+        let pulled = async { anyhow::Ok(self.pull(&rbd, jobs, &mut failures).await) };
+        let jobs = admin
+            .interruptible(Box::pin(pulled))
+            .await
+            .context("repeat the command to go on, or add --abort")?;
+        let mut lines: Vec<_> =
+            jobs.iter().filter(|job| !self.wait || !job.transfer.is_finished()).map(Job::describe).collect();
+        if !failures.is_empty() {
             lines.iter().for_each(|line| progress::show(line));
-            others.iter().for_each(|failure| progress::note(&format!("cannot pull {failure}")));
-            bail!("cannot pull {first}");
         }
+        report("pull", &failures)?;
+        let finished = jobs.iter().filter(|job| job.transfer.is_finished()).count();
+        let verified = if self.verify { " All copies are verified." } else { "" };
+        let advice = if finished < jobs.len() {
+            " To finish the others, stop their guests and pull again."
+        } else {
+            ""
+        };
+        let all = text::counted(jobs.len() as u64, "image");
+        lines.push(format!("Finished {finished} of {all}.{verified}{advice}"));
         let image = |job: Job<'_>| PulledImage {
             source: job.transfer.source.to_string(),
             name: job.transfer.full_name(),
-            state: match job.transfer.is_finished() {
-                true => "finished",
-                false if self.abort => "removed",
-                false => "waiting",
-            },
+            state: if job.transfer.is_finished() { "finished" } else { "waiting" },
             writer: job.writer,
             pause_ms: job.pause.map(text::millis),
         };

@@ -22,7 +22,7 @@ const OPTIONS: [&str; 4] = [
 const BUFFER_LEN: usize = 1 << 20;
 
 /// The place of an image in Ceph.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Spec {
     pub pool: String,
     #[serde(rename = "pool_namespace", default)]
@@ -112,10 +112,10 @@ impl Export {
 
 impl Rbd {
     /// Names go into options, so none is taken for one.
-    fn start(&self, words: &[&str], at: &Spec) -> anyhow::Result<Child> {
+    fn start(&self, program: &'static str, words: &[&str], at: &Spec) -> anyhow::Result<Child> {
         let place = [("pool", &at.pool), ("namespace", &at.namespace), ("image", &at.image)];
         let place = place.into_iter().filter(|(_, name)| !name.is_empty());
-        let mut command = Command::new("rbd");
+        let mut command = Command::new(program);
         command
             .args(&self.0)
             .args(OPTIONS)
@@ -128,11 +128,11 @@ impl Rbd {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true);
-        Ok(command.spawn().map_err(|error| ProgramError::from_start("rbd", "ceph-common", error))?)
+        Ok(command.spawn().map_err(|error| ProgramError::from_start(program, "ceph-common", error))?)
     }
 
     async fn run(&self, words: &[&str], at: &Spec) -> anyhow::Result<Vec<u8>> {
-        checked(self.start(words, at)?.wait_with_output().await?)
+        checked(self.start("rbd", words, at)?.wait_with_output().await?)
     }
 
     async fn read<T: DeserializeOwned>(&self, words: &[&str], at: &Spec) -> anyhow::Result<T> {
@@ -189,6 +189,19 @@ impl Rbd {
         Ok(status.watchers.into_iter().next().map(|watcher| watcher.address))
     }
 
+    /// When the header last changed, as it does whenever a client opens the image for writing. RBD's own time of
+    /// modification moves only once a minute, and not for a rollback. `None` if there are clones, which change it too.
+    pub async fn header_time(&self, image: &Spec, info: &Info) -> anyhow::Result<Option<String>> {
+        let clones: Vec<serde::de::IgnoredAny> = self.read(&["children", "--all"], image).await?;
+        if !clones.is_empty() {
+            return Ok(None);
+        }
+        let (header, place) =
+            (format!("rbd_header.{}", info.id), Spec { image: String::new(), ..image.clone() });
+        let line = checked(self.start("rados", &["stat2", &header], &place)?.wait_with_output().await?)?;
+        Ok(Some(String::from_utf8_lossy(&line).into_owned()))
+    }
+
     pub async fn has_changed_since(&self, image: &Spec, snap: &Snap) -> anyhow::Result<bool> {
         let words = ["diff", "--whole-object", &format!("--from-snap={}", snap.name)];
         let changes: Vec<serde::de::IgnoredAny> = self.read(&words, image).await?;
@@ -208,7 +221,7 @@ impl Rbd {
         let ends = [from.map(|from| format!("--from-snap={from}")), to.map(|to| format!("--snap={to}"))];
         let mut words = vec!["export-diff", "--no-progress", "--path=-"];
         words.extend(ends.iter().flatten().map(String::as_str));
-        let mut child = self.start(&words, image)?;
+        let mut child = self.start("rbd", &words, image)?;
         let diff = BufReader::with_capacity(BUFFER_LEN, child.stdout.take().context("rbd has no output")?);
         Ok(Export { diff, child })
     }

@@ -23,6 +23,8 @@ const ORDER_MAX: u8 = 23;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
+    /// The source and the record's key, for a source that is gone.
+    source: Option<(Spec, String)>,
     /// Id of the copy.
     id: Option<String>,
     /// The snapshots that it has, by their ids there and here.
@@ -30,6 +32,15 @@ struct Record {
     /// The source's time of modification just before the copy got its name.
     modified: Option<String>,
     is_finished: bool,
+    /// The source as the pull has left it.
+    left: Option<Outline>,
+}
+
+/// What shows cheaply that an image has changed.
+#[derive(Serialize, Deserialize)]
+struct Outline {
+    settings: (u64, Vec<Snap>, image::Metadata),
+    header_time: Option<String>,
 }
 
 pub struct Transfer<'a> {
@@ -51,6 +62,15 @@ fn store(pool: &Pool) -> RecordStore {
 /// Other clusters may have the same ids.
 fn key(info: &Info) -> String {
     format!("{} {}", info.id, info.create_timestamp.as_deref().unwrap_or_default())
+}
+
+async fn remove_snapshot(pool: &Pool, name: &str, snap: &str) -> anyhow::Result<()> {
+    let all = image::snapshots(pool, name).await?;
+    if all.iter().any(|it| it.name == snap && it.protection == PROTECTED) {
+        image::protect_snapshot(pool, name, snap, false).await?;
+    }
+    let image = Image::open_for_removal(pool, name).await?;
+    Ok(image.remove_snapshot(snap).await.and(image.close().await)?)
 }
 
 impl<'a> Transfer<'a> {
@@ -120,7 +140,7 @@ impl<'a> Transfer<'a> {
         for snap in
             here.iter().filter(|it| it.is_users() && self.record.snaps.iter().all(|(_, id)| *id != it.id))
         {
-            self.remove_snapshot(&snap.name).await?;
+            remove_snapshot(&self.pool, &name, &snap.name).await?;
         }
         match self.record.snaps.last().and_then(|(_, id)| here.iter().find(|it| it.id == *id)) {
             Some(base)
@@ -134,15 +154,6 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    async fn remove_snapshot(&self, snap: &str) -> anyhow::Result<()> {
-        let all = image::snapshots(&self.pool, self.name()?).await?;
-        if all.iter().any(|it| it.name == snap && it.protection == PROTECTED) {
-            image::protect_snapshot(&self.pool, self.name()?, snap, false).await?;
-        }
-        let image = Image::open_for_removal(&self.pool, self.name()?).await?;
-        Ok(image.remove_snapshot(snap).await.and(image.close().await)?)
-    }
-
     async fn create(&mut self, size: u64, parent: Option<&(Pool, String, String)>) -> anyhow::Result<()> {
         let name = format!("{}{SUFFIX}", self.source.image);
         let was_begun =
@@ -150,7 +161,7 @@ impl<'a> Transfer<'a> {
         if was_begun && image::id_of(&self.pool, &name).await.is_ok() {
             image::remove(&self.pool, &name, |_, _| {}).await?;
         }
-        self.record = Record::default();
+        self.record = Record { source: Some((self.source.clone(), key(&self.info))), ..Record::default() };
         self.save().await?;
         let created = match parent {
             Some((pool, image, snap)) => image::clone(pool, image, snap, &self.pool, &name).await,
@@ -235,7 +246,7 @@ impl<'a> Transfer<'a> {
                     .iter()
                     .any(|it| it.name == snap.name && it.is_users())
             {
-                self.remove_snapshot(&snap.name).await?;
+                remove_snapshot(&self.pool, name, &snap.name).await?;
             }
             self.record.snaps.retain(|(id, _)| *id != snap.id);
             self.rbd
@@ -312,24 +323,79 @@ impl<'a> Transfer<'a> {
         Ok(true)
     }
 
-    /// Fails if the source of a finished copy has been used again.
-    pub async fn check_source_rests(&self) -> anyhow::Result<()> {
+    /// Cleans up behind a finished copy, and fails if its source has changed since.
+    pub async fn check_source_rests(&mut self) -> anyhow::Result<()> {
+        self.remove_temporary(None).await?;
+        let (rbd, source) = (self.rbd, &self.source);
+        let info = rbd.info(source).await?;
+        let mut snaps = rbd.snapshots(source).await?;
+        snaps.retain(|snap| !snap.name.starts_with(TEMPORARY));
+        let now = Outline {
+            settings: (info.size, snaps, rbd.metadata(source).await?),
+            header_time: rbd.header_time(source, &info).await?,
+        };
+        let has_changed = self.record.left.as_ref().is_some_and(|left| {
+            left.settings != now.settings || left.header_time.is_some() && left.header_time != now.header_time
+        });
         ensure!(
-            self.info.modify_timestamp == self.record.modified
-                && self.rbd.writer(&self.source).await?.is_none(),
-            "it was used in Ceph after its copy was finished: if Ceph has the right data, remove {} and pull again",
+            !has_changed
+                && info.modify_timestamp == self.record.modified
+                && rbd.writer(source).await?.is_none(),
+            "it was used or changed in Ceph after its copy was finished: if Ceph has the right data, remove {} and pull again",
             ShellWord(&self.full_name())
         );
+        if self.record.left.is_none() {
+            self.record.left = Some(now);
+            self.save().await?;
+        }
         Ok(())
     }
 
-    /// Removes the temporary snapshots, and a copy that is not finished.
-    pub async fn abort(&mut self) -> anyhow::Result<()> {
+    /// Removes the temporary snapshots, and a copy that is not finished. Returns whether there was one.
+    pub async fn abort(&mut self) -> anyhow::Result<bool> {
         self.remove_temporary(None).await?;
+        let has_copy = !self.is_finished() && self.name.is_some();
         if !self.is_finished() {
             self.return_to_common(&[]).await?;
             store(&self.pool).remove(&key(&self.info)).await?;
         }
-        Ok(())
+        Ok(has_copy)
+    }
+
+    /// The unfinished copies in a namespace, by their records alone.
+    pub async fn unfinished(pool: &Pool) -> anyhow::Result<Vec<Orphan>> {
+        let mut all = Vec::new();
+        for record in store(pool).all::<Record>("").await? {
+            let (Some((source, key)), Some(id)) = (record.source, record.id) else { continue };
+            let name = image::name_by_id(pool, &id).await?;
+            if let Some(name) =
+                name.filter(|name| !record.is_finished && name.ends_with(SUFFIX) && *name != source.image)
+            {
+                all.push(Orphan { source, name, pool: pool.clone(), key });
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// A copy that is not finished, and whose source may be gone.
+pub struct Orphan {
+    pub source: Spec,
+    name: String,
+    pool: Pool,
+    key: String,
+}
+
+impl Orphan {
+    pub fn full_name(&self) -> String {
+        format!("{}/{}", self.pool.pool_name(), self.name)
+    }
+
+    pub async fn remove(&self) -> anyhow::Result<()> {
+        for snap in image::snapshots(&self.pool, &self.name).await?.iter().filter(|it| it.is_users()) {
+            remove_snapshot(&self.pool, &self.name, &snap.name).await?;
+        }
+        image::remove(&self.pool, &self.name, |_, _| {}).await?;
+        store(&self.pool).remove(&self.key).await
     }
 }

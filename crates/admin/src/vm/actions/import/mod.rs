@@ -214,6 +214,13 @@ impl Import {
         };
         check_plain_pool(&former.pool)?;
         let lost = || format!("cannot find {key} ({})", advice());
+        let copy = format!("{}{}", former.image, crate::actions::pull::SUFFIX);
+        let pool = admin.pool(&former.pool).await.with_context(lost)?;
+        ensure!(
+            image::id_of(&pool, &copy).await.is_err() || image::id_of(&pool, &former.image).await.is_ok(),
+            "{key} is still being pulled, as {}/{copy}: stop its guest, and repeat `cairn image pull` to finish it",
+            former.pool
+        );
         let name = adoption::current_name(admin, vm, &former).await.with_context(lost)?;
         let target = Target::find(admin, &name).await.with_context(lost)?;
         let size = image::info(&target.pool, &name.image).await?.size;
@@ -443,7 +450,7 @@ impl Import {
     fn name(&self, from: &Definition) -> anyhow::Result<VmName> {
         let own = from.name.as_deref().unwrap_or_default();
         let unusable = || invalid(format!("{own:?} cannot be the name of a VM here: choose one with --name"));
-        self.name.clone().or(VmName::like(own)).ok_or_else(unusable)
+        self.name.clone().or(VmName::like(&deunicode::deunicode(own))).ok_or_else(unusable)
     }
 }
 
@@ -517,8 +524,12 @@ impl Action for Import {
         let Translation { hardware, differences } = to;
         let (cpus, memory) =
             (text::counted(hardware.cpus.into(), "CPU"), text::size(hardware.memory_mib << 20));
-        let firmware =
-            if hardware.is_container { "container" } else { hardware.variables().map_or("BIOS", |_| "UEFI") };
+        let firmware = match hardware.variables() {
+            _ if hardware.is_container => "container",
+            Some(_) if hardware.has_secure_boot => "UEFI with Secure Boot",
+            Some(_) => "UEFI",
+            None => "BIOS",
+        };
         let mut plan = vec![format!("{cpus}, {memory}, {}, {firmware}", hardware.machine)];
         plan.extend(
             drives
