@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Entries that are shown without a time or a number.
 const LINES: u32 = 100;
+/// How far the monitors' clocks may be ahead of this one.
+const CLOCK_SKEW_MS: u64 = 60_000;
 const WATCH_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Show what has happened to the cluster, and why
@@ -44,12 +46,22 @@ pub fn parse_time(typed: &str) -> Result<Timestamp, String> {
     const MIDNIGHT: &str = "0000-00-00T00:00:00.000Z";
     let begun = typed.trim().trim_end_matches('Z').replace(' ', "T");
     let time = MIDNIGHT.get(begun.len()..).and_then(|rest| format!("{begun}{rest}").parse().ok());
-    let ago = || text::parse_duration(typed.trim_end_matches(" ago")).ok();
+    // A number alone could be a year, an hour or seconds.
+    let ago = || {
+        text::parse_duration(typed.trim_end_matches(" ago"))
+            .ok()
+            .filter(|_| typed.contains(char::is_alphabetic))
+    };
     time.or_else(|| Some(Timestamp(now_ms().saturating_sub(text::millis(ago()?)))))
         .ok_or_else(|| "must be an age such as 12h, or a time in UTC such as 2026-11-21T04:00".to_owned())
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
+    let end = args.until.unwrap_or(Timestamp(u64::MAX)).min(Timestamp(now_ms() + CLOCK_SKEW_MS));
+    if let Some(since) = args.since.filter(|since| *since > end) {
+        let why = format!("--since {since} is in the future, or after --until: times are in UTC");
+        return Err(cairn_admin::Refused::Invalid(why).into());
+    }
     let query = ListEvents {
         since_ms: args.since.map(|time| time.0),
         until_ms: args.until.map(|time| time.0),
@@ -126,5 +138,5 @@ fn a_time_is_an_age_or_the_beginning_of_one_in_the_log() {
     assert_eq!(text("2026-11-21 04:08").as_deref(), Ok("2026-11-21T04:08:00.000Z"));
     assert_eq!(text("2026-11-21T04:08:21.807Z").as_deref(), Ok("2026-11-21T04:08:21.807Z"));
     assert_eq!(now_ms().abs_diff(parse_time("2h").unwrap().0 + 7_200_000) / 60_000, 0);
-    assert!(["", "2026-13-01", "04:00", "last night"].map(parse_time).iter().all(Result::is_err));
+    assert!(["", "2026-13-01", "04:00", "12", "last night"].map(parse_time).iter().all(Result::is_err));
 }

@@ -137,6 +137,11 @@ pub fn run(context: &Context, args: Args) -> anyhow::Result<()> {
     let (conf, now) = (conf(context)?, Timestamp(now_ms()));
     let name = format!("cairn-report-{}Z", now.to_string()[..19].replace([':', '-'], ""));
     let file = args.file.unwrap_or_else(|| format!("{name}.tar.gz").into());
+    if file.is_file() && !super::is_standard(&file) {
+        return Err(
+            cairn_admin::Refused::Exists(format!("{} exists: name another file", file.display())).into()
+        );
+    }
     let Report { mut files, missing } = block_on(collect(&conf))?;
     let lacks: String = missing.iter().map(|line| format!("\nMissing: {line}")).collect();
     files.insert(

@@ -29,6 +29,34 @@ fn the_log_is_followed_and_outlives_all_monitors() {
     assert_eq!(cluster.json(&["log", "--until", "1h"]), serde_json::json!([]));
 }
 
+#[test]
+fn a_lost_quorum_and_a_hung_osd_are_explained() {
+    let cluster = Cluster::up("1GiB");
+    let gaps = || cluster.ok(&["log", "--level", "warning"]).matches(" is the leader: ").count();
+    // The leader is among the two in at least one round, and the survivor in another.
+    for (round, mons) in [["mon.a", "mon.b"], ["mon.b", "mon.c"], ["mon.a", "mon.c"]].into_iter().enumerate()
+    {
+        mons.iter().for_each(|mon| drop(cluster.ok(&["dev", "pause", mon])));
+        cluster.refused(&["status"], "is a majority of them running");
+        mons.iter().for_each(|mon| drop(cluster.ok(&["dev", "resume", mon])));
+        soon("the log has the gap", || cluster.run(&["status"]).status.success() && gaps() > round);
+    }
+    cluster.log_tells(&["had no quorum for"]);
+
+    cluster.wait_until_clean(SOON);
+    cluster.ok(&["image", "create", "vms/a", "--size", "256MiB"]);
+    let mut bench = cluster.command(&["bench", "image", "vms/a", "--workload", "randwrite", "--force"]);
+    let mut writer = bench.stdout(Stdio::null()).spawn().unwrap();
+    soon("it writes", || cluster.json(&["image", "top"]) != serde_json::json!([]));
+    cluster.ok(&["dev", "pause", "osd.1"]);
+    soon("its requests are sent again", || {
+        let slow = cluster.json(&["osd", "slow-ops", "0"]);
+        slow["operations"].as_array().unwrap().iter().any(|op| op["resend_us"].as_u64() > Some(500_000))
+    });
+    cluster.ok(&["dev", "resume", "osd.1"]);
+    writer.wait().unwrap();
+}
+
 /// The text of each file below a directory.
 fn texts(dir: &Path) -> Vec<(String, String)> {
     let of = |path: std::path::PathBuf| match std::fs::read(&path) {
@@ -117,6 +145,10 @@ fn errors_are_json_with_a_code() {
         ("pool create more --conf eyes/cairn.toml", "forbidden", 1),
         ("image limit vms/a --bps 5", "invalid", 1),
         ("image create vms/c --size much", "invalid", 2),
+        ("dev kill osd.9", "not_found", 1),
+        ("status --conf none.toml", "not_found", 1),
+        ("report eyes/cairn.toml", "exists", 1),
+        ("log --since 2099-01-01", "invalid", 1),
     ] {
         let output = cluster.run(&line.split(' ').chain(["--format", "json"]).collect::<Vec<_>>());
         let said: Value =

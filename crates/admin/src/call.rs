@@ -59,6 +59,9 @@ impl<A: Action> Call<A> {
 
 /// The reason in an error of the parser, without its advice on usage.
 pub fn refusal(error: &clap::Error) -> Refused {
+    if error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        return Refused::Invalid("a subcommand is missing; --help lists them".to_owned());
+    }
     let text = error.to_string();
     let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
     Refused::Invalid(first.lines().map(str::trim).collect::<Vec<_>>().join(" "))

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use cairn_admin::{Refused, sentence};
 use cairn_client::image::ImageError;
 use cairn_client::{ClientError, OpError};
+use cairn_conf::ConfError;
 use cairn_mon_client::CallError;
 use cairn_wire::ErrorCode;
 use serde::Serialize;
@@ -128,6 +129,14 @@ impl From<anyhow::Error> for Problem {
         let conflict = Problem::new(StatusCode::CONFLICT, detail);
         match cause {
             Ok(cause) => Problem { detail: conflict.detail, next_step: conflict.next_step, ..cause },
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(ConfError::Missing { .. } | ConfError::NotFound { .. })
+                ) =>
+            {
+                Problem::new(StatusCode::NOT_FOUND, conflict.detail)
+            }
             Err(_) if is_fault => Problem { code: "fault", fault: Some(true), ..conflict },
             Err(_) => conflict,
         }

@@ -26,7 +26,6 @@ pub mod shared_disk;
 pub mod store;
 pub mod unlock;
 
-use anyhow::bail;
 use cairn_conf::Layout;
 use cairn_node::systemd;
 use cairn_types::{EntityName, ShellWord};
@@ -83,7 +82,10 @@ pub fn check_known(layout: &Layout, name: &EntityName) -> anyhow::Result<()> {
     let all = layout.daemons()?;
     if !all.contains(name) {
         let all = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        bail!("no daemon {name} in {}; there are {all}", layout.dir().display());
+        return Err(cairn_command::error::missing(format!(
+            "no daemon {name} in {}; there are {all}",
+            layout.dir().display()
+        )));
     }
     Ok(())
 }

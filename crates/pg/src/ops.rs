@@ -307,7 +307,8 @@ impl Pg {
         self.state == State::Active && self.has_min_size() && self.now >= self.peering.serve_after
     }
 
-    pub(crate) fn may_read(&self) -> bool {
+    /// Returns whether it holds the lease without which it answers nothing that depends on what it has read.
+    pub fn may_read(&self) -> bool {
         self.leases.is_readable(self.now) || Canary::ReadWithoutLease.is_on()
     }
 

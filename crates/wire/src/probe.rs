@@ -61,6 +61,8 @@ pub struct SlowOp {
     pub bytes: u64,
     pub pg: PgId,
     pub object: ObjectId,
+    /// Since the client first sent it, to an OSD that then hung, failed or refused it.
+    pub resend_us: u64,
     /// For its client's turn, and for earlier operations on its object.
     pub queue_us: u64,
     /// For its PG to peer, or for its object to be recovered.
@@ -75,7 +77,9 @@ pub struct SlowOp {
 
 impl SlowOp {
     pub fn total_us(&self) -> u64 {
-        cairn_types::saturating_sum([self.queue_us, self.recovery_us, self.disk_us, self.peer_us].into_iter())
+        cairn_types::saturating_sum(
+            [self.resend_us, self.queue_us, self.recovery_us, self.disk_us, self.peer_us].into_iter(),
+        )
     }
 }
 

@@ -14,8 +14,8 @@ pub struct Top {
     #[arg(long, value_enum, default_value_t = By::Image)]
     by: By,
     /// Most rows
-    #[arg(long, short = 'n', default_value_t = 20)]
-    lines: usize,
+    #[arg(long, short = 'n', default_value = "20")]
+    lines: std::num::NonZeroUsize,
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -43,7 +43,7 @@ pub fn run(context: &Context, args: Top) -> anyhow::Result<()> {
         ops * cairn_types::OP_COST_BYTES as f64 + it.read_bytes_per_s as f64 + it.write_bytes_per_s as f64
     };
     all.sort_by(|one, other| cost(other).total_cmp(&cost(one)));
-    all.truncate(args.lines);
+    all.truncate(args.lines.get());
     show(context.format, all, |all| {
         if all.is_empty() {
             return "Nothing was read or written in the last ten seconds.\n".to_owned();

@@ -7,7 +7,7 @@ use crate::cmd::{Context, ask, text};
 use cairn_admin::queries::load::ListSlowOps;
 use cairn_types::{OsdId, Timestamp};
 
-/// List the slowest operations, and whether they waited for the queue, recovery, the disk or a peer
+/// List the slowest operations, and whether they waited for a resend, the queue, recovery, the disk or a peer
 #[derive(clap::Args)]
 pub struct Args {
     /// Only those of this OSD
@@ -34,6 +34,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
                 text::osd(op.osd),
                 ms(op.total_us) + if op.pending { "+" } else { "" },
                 format!("{}{peer}", op.cause),
+                ms(op.resend_us),
                 ms(op.queue_us),
                 ms(op.recovery_us),
                 ms(op.disk_us),
@@ -47,6 +48,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             "OSD",
             ">MS",
             "CAUSE",
+            ">RESEND",
             ">QUEUE",
             ">RECOVERY",
             ">DISK",

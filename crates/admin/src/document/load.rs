@@ -100,8 +100,10 @@ pub struct SlowOp {
     /// `POOL/IMAGE`, or else `POOL/OBJECT`.
     pub target: String,
     pub total_us: u64,
-    /// The longest stage: `queue`, `recovery`, `disk` or `peer`.
+    /// The longest stage: `resend`, `queue`, `recovery`, `disk` or `peer`.
     pub cause: &'static str,
+    /// Since the client first sent it, to an OSD that then hung, failed or refused it.
+    pub resend_us: u64,
     /// For its client's turn, and for earlier operations on its object.
     pub queue_us: u64,
     /// For its PG to peer, or for its object to be recovered.
@@ -116,8 +118,14 @@ pub struct SlowOp {
 
 impl SlowOp {
     pub fn new(osd: i32, target: String, op: &probe::SlowOp) -> SlowOp {
-        let probe::SlowOp { queue_us, recovery_us, disk_us, peer_us, .. } = *op;
-        let stages = [(queue_us, "queue"), (recovery_us, "recovery"), (disk_us, "disk"), (peer_us, "peer")];
+        let probe::SlowOp { resend_us, queue_us, recovery_us, disk_us, peer_us, .. } = *op;
+        let stages = [
+            (resend_us, "resend"),
+            (queue_us, "queue"),
+            (recovery_us, "recovery"),
+            (disk_us, "disk"),
+            (peer_us, "peer"),
+        ];
         SlowOp {
             osd,
             time_ms: op.arrived.0,
@@ -129,6 +137,7 @@ impl SlowOp {
             target,
             total_us: op.total_us(),
             cause: stages.into_iter().max().unwrap_or_default().1,
+            resend_us,
             queue_us,
             recovery_us,
             disk_us,

@@ -72,7 +72,9 @@ impl Query for ShowLoad {
             .into_iter()
             .filter_map(|(id, load)| Some(Consumer::new(shown(id)?.clone(), Vec::new(), load)));
         let clients = load.clients.into_iter().filter(|_| reader.sees(Self::RIGHT));
-        let clients = clients.map(|(client, load)| Consumer::new(client.to_string(), Vec::new(), load));
+        let clients = clients.map(|(client, load)| {
+            Consumer::new(format!("{client} session {}", client.session), Vec::new(), load)
+        });
         Ok(Loads { images: images.collect(), pools: pools.collect(), clients: clients.collect() })
     }
 }

@@ -44,7 +44,15 @@ pub fn of_osd_map(last: &OsdMap, next: &OsdMap, reasons: &Reasons) -> Vec<Entry>
     for (id, before, pool) in last.pools.changes(&next.pools) {
         let text = match (before, pool) {
             (Some(before), Some(pool)) if settings(before) == settings(pool) => continue,
-            (Some(_), Some(pool)) => format!("pool '{}' was changed: {}", pool.name, settings(pool).1),
+            (Some(before), Some(pool)) if before.name != pool.name => {
+                format!("pool '{}' was renamed to '{}'", before.name, pool.name)
+            }
+            (Some(before), Some(pool)) => format!(
+                "pool '{}' was changed: {}; before: {}",
+                pool.name,
+                settings(pool).1,
+                settings(before).1
+            ),
             (None, Some(pool)) => format!("pool '{}' was created: {}", pool.name, settings(pool).1),
             (Some(pool), None) => format!("pool '{}' was removed", pool.name),
             (None, None) => continue,
@@ -62,6 +70,9 @@ pub fn of_osd_map(last: &OsdMap, next: &OsdMap, reasons: &Reasons) -> Vec<Entry>
     }
     if last.background.recovery != next.background.recovery {
         add(Source::Cluster, "recovery", format!("recovery_priority is {}", next.background.recovery));
+    }
+    if last.background.scrub_hours != next.background.scrub_hours {
+        add(Source::Cluster, "scrub", format!("scrub_hours_utc is {}", next.background.scrub_hours));
     }
     for (who, before, entry) in last.blocklist.changes(&next.blocklist) {
         let (None, Some(entry)) = (before, entry) else { continue };

@@ -118,11 +118,11 @@ impl Calls {
         out.extend(pending.ticket.map(|ticket| Effect::Finished(ticket, Outcome::Failed(error))));
     }
 
-    /// Reports the calls that have timed out.
+    /// Reports the calls that have timed out. A monitor was last connected at `connected_at`.
     pub fn expire(
         &mut self,
         now: Steady,
-        up: bool,
+        connected_at: Option<Steady>,
         monitors: &[SocketAddrs],
         last: Option<&Failure>,
         out: &mut Vec<Effect>,
@@ -131,7 +131,7 @@ impl Calls {
         for (_, pending) in self.pending.extract_if(.., |_, pending| over(pending)) {
             let Some(ticket) = pending.ticket else { continue };
             let unreachable = |last| CallError::Unreachable { monitors: monitors.to_vec(), last };
-            let error = match (up, last) {
+            let error = match (connected_at >= Some(pending.started), last) {
                 (true, _) => CallError::TimedOut { waited_ms: now.since(pending.started).as_millis() as u64 },
                 (false, Some(Failure::TurnedAway(why))) => CallError::TurnedAway { why: why.clone() },
                 (false, Some(Failure::Gone(why))) => unreachable(Some(why.clone())),

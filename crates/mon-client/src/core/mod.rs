@@ -152,6 +152,8 @@ pub struct Session {
     /// Number of consecutive failed attempts.
     vain: usize,
     last_failure: Option<Failure>,
+    /// When it last left a monitor that runs but has no answer, as one without a quorum.
+    left_silent_at: Option<Steady>,
     calls: Calls,
     maps: Maps,
 }
@@ -184,7 +186,8 @@ impl Core for Session {
                 self.link = Link::Pausing { until: now };
             }
         }
-        self.calls.expire(now, self.up().is_some(), &self.monitors, self.last_failure.as_ref(), out);
+        let connected_at = self.up().map(|_| now).or(self.left_silent_at);
+        self.calls.expire(now, connected_at, &self.monitors, self.last_failure.as_ref(), out);
         self.calls.prepare(now, out);
         if let Link::Pausing { until } = self.link
             && until <= now
@@ -223,6 +226,7 @@ impl Session {
             attempts: 0,
             vain: 0,
             last_failure: None,
+            left_silent_at: None,
             calls: Calls::default(),
             maps: Maps::default(),
         }
@@ -392,6 +396,7 @@ impl Session {
 
     fn move_on(&mut self, attempt: Attempt, why: String, out: &mut Vec<Effect>) {
         out.push(Effect::Disconnect(attempt));
+        self.left_silent_at = Some(self.now);
         self.failed(Failure::Gone(why), out);
     }
 }

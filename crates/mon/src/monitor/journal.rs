@@ -20,6 +20,22 @@ const SETTLE_MS: u64 = 6_000;
 /// Time without a leader from which on that was more than an election, milliseconds.
 const ELECTION_MAX_MS: u64 = 5_000;
 
+/// Time for which a leader must last to end a gap, milliseconds.
+const STABLE_MS: u64 = 2_000;
+
+/// A time in which this monitor knew no leader that lasted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gap {
+    since: Steady,
+    led_since: Option<Steady>,
+}
+
+impl Gap {
+    pub fn new(since: Steady) -> Gap {
+        Gap { since, led_since: None }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Journal {
     election: (Timestamp, Entry),
@@ -30,18 +46,34 @@ pub(super) struct Journal {
 }
 
 impl Monitor {
+    /// Keeps the gap up to date before an event. A monitor that stood still knows nothing of that time.
+    pub(super) fn follow_gap(&mut self, now: Steady) {
+        let last = self.now.steady;
+        if self.node.leader().is_none() || now.ms_since(last) >= ELECTION_MAX_MS {
+            self.gap = Some(Gap::new(self.gap.map_or(last, |gap| gap.since)));
+        } else {
+            self.gap.take_if(|gap| now.ms_since(*gap.led_since.get_or_insert(last)) >= STABLE_MS);
+        }
+    }
+
     /// The journal of a monitor that has just been elected.
     pub(super) fn new_journal(&self, state: &ClusterState) -> Journal {
         let name = state.mon_map().name_of(self.node.id()).unwrap_or_default();
-        let leaderless_ms = self.leaderless_since.map_or(0, |since| self.now.steady.ms_since(since));
-        let (importance, why) = if self.leaderless_since == Some(self.started) {
+        let leaderless_ms = self.gap.map_or(0, |gap| self.now.steady.ms_since(gap.since));
+        let (importance, why) = if self.gap.is_some_and(|gap| gap.since == self.started) {
             let last = log::last_sign_of_life(state);
             (
                 Importance::Warning,
                 format!("it started {} ago, and knows of no leader after {last}", duration(leaderless_ms)),
             )
         } else if leaderless_ms >= ELECTION_MAX_MS {
-            (Importance::Error, format!("it had no quorum for {}", duration(leaderless_ms)))
+            (
+                Importance::Error,
+                format!(
+                    "it had no quorum for {}, in which a majority of the monitors did not answer",
+                    duration(leaderless_ms)
+                ),
+            )
         } else {
             let last = self.last_leader.and_then(|id| state.mon_map().name_of(id));
             let last = last.map_or("the last leader".to_owned(), |name| format!("mon.{name}"));

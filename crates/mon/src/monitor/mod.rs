@@ -179,6 +179,7 @@ pub struct Monitor {
     probing: BTreeSet<ProbeTarget>,
     started: Steady,
     leaderless_since: Option<Steady>,
+    gap: Option<journal::Gap>,
     /// The last other monitor that was known to lead.
     last_leader: Option<MonId>,
     /// The first and last time in a row at which the leader showed that it does not hear this monitor.
@@ -213,6 +214,7 @@ impl Core for Monitor {
     }
 
     fn handle(&mut self, now: Now, event: Event, out: &mut Vec<Effect>) {
+        self.follow_gap(now.steady.max(self.now.steady));
         self.now = Now { wall: now.wall, steady: now.steady.max(self.now.steady) };
         self.dispatch(event, out);
         loop {
@@ -292,6 +294,7 @@ impl Monitor {
             probing: BTreeSet::new(),
             started: now.steady,
             leaderless_since: Some(now.steady),
+            gap: Some(journal::Gap::new(now.steady)),
             last_leader: None,
             unheard: None,
             may_resign_at: now.steady,

@@ -345,8 +345,8 @@ impl Osd {
             return;
         }
         if let (Some(registered), Some(group)) = (self.ops.get_mut(&op.id), self.pgs.get(&pgid)) {
-            let meets_recovery =
-                !is_for_replica && !(group.pg.is_serving() && group.pg.is_everywhere(&op.object));
+            let meets_recovery = !is_for_replica
+                && !(group.pg.is_serving() && group.pg.may_read() && group.pg.is_everywhere(&op.object));
             registered.stages =
                 Stages { released_us: NOT_YET, executed_us: NOT_YET, meets_recovery, ..registered.stages };
         }
@@ -638,7 +638,7 @@ impl Osd {
     pub(super) fn count(&mut self, op: &Op, answer: &Answer) {
         let Some(conn) = op.conn else { return };
         let us = self.now.steady.0 - op.arrived_us;
-        if us > self.slow_ops.least_us {
+        if us > self.slow_ops.least_us || op.request.age_ms > self.slow_ops.least_us / 1_000 {
             self.keep_slow_op(op, false);
         }
         let (counters, [reads, writes]) = (&mut self.counters, self.meters.of(conn, op));

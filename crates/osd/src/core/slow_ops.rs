@@ -28,7 +28,7 @@ pub(super) struct Stages {
     pub released_us: u64,
     /// It had read what it needs, and went to the copies if it writes.
     pub executed_us: u64,
-    /// Whether its PG was peering or its object being recovered when it began.
+    /// Whether its PG was peering or lacked its lease, or its object was being recovered, when it began.
     pub meets_recovery: bool,
 }
 
@@ -113,6 +113,7 @@ impl Osd {
             bytes: op.load.bytes as u64,
             pg: op.pgid,
             object: op.request.object.clone(),
+            resend_us: op.request.age_ms.saturating_mul(1_000),
             queue_us: released_us - op.arrived_us - recovery_us,
             recovery_us,
             disk_us: peer_from_us - released_us,
