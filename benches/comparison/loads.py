@@ -94,7 +94,9 @@ def client(system, cluster, image, load, seconds):
 
 
 @contextlib.contextmanager
-def flood(system: str, cluster: Any, image: str, load: Load, seconds: float) -> Iterator[Callable[[], dict[str, float]]]:
+def flood(
+    system: str, cluster: Any, image: str, load: Load, seconds: float
+) -> Iterator[Callable[[], dict[str, float]]]:
     """Runs a load from before a measurement of `seconds` until after it. The function waits for its rate."""
     with client(system, cluster, image, load, seconds + 2 * FLOOD_MARGIN) as command, ThreadPoolExecutor() as threads:
         output = threads.submit(run, *command, seconds=seconds + 2 * FLOOD_MARGIN)

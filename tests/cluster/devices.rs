@@ -4,7 +4,7 @@
 
 use crate::harness::{Cluster, SOON, soon, tools};
 use std::fs::File;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileExt, symlink};
 
 /// A loop device.
 struct Disk(String);
@@ -86,4 +86,31 @@ fn an_osd_finds_its_disk_under_another_name() {
     }
     cluster.ok(&["down"]);
     agent.wait().unwrap();
+}
+
+/// Gives a disk the superblock of md's format 0.90, which lies in its last 64 KiB.
+fn make_raid_member(disk: &Disk) {
+    let (at, mut words) = ((1 << 30) - (64 << 10), [0_u32; 1024]);
+    words[..14].copy_from_slice(&[0xa92b_4efc, 0, 90, 0, 0, 1, 1_700_000_000, 1, at >> 10, 2, 2, 0, 0, 2]);
+    let sum: u64 = words.iter().map(|word| u64::from(*word)).sum();
+    words[38] = (sum as u32).wrapping_add((sum >> 32) as u32);
+    let file = File::options().write(true).open(&disk.0).unwrap();
+    file.write_all_at(words.map(u32::to_le_bytes).as_flattened(), at.into())
+        .and_then(|()| file.sync_all())
+        .unwrap();
+}
+
+#[test]
+fn signatures_at_the_end_of_a_disk_are_found_and_wiped() {
+    let cluster = Cluster::small("1GiB");
+    let [raid, gpt] = ["raid", "gpt"].map(|name| Disk::attach(&cluster, name));
+    make_raid_member(&raid);
+    tools::succeed("sh", &["-c", "echo 'label: gpt' | sfdisk -q $0", &gpt.0]);
+    cluster.refused(&["osd", "create", "--device", &raid.0], "linux_raid_member");
+    for disk in [&raid, &gpt] {
+        cluster.ok(&["osd", "create", "--device", &disk.0, "--wipe"]);
+        assert_eq!(tools::succeed("wipefs", &["--force", &disk.0]), "");
+    }
+    wait_until_up(&cluster, 3);
+    cluster.refused(&["store", "info", &raid.0], "(cairn)");
 }

@@ -30,7 +30,7 @@ start_qemu() {
   mkfifo "$work/$1"-{console,qmp}.{in,out}
   qemu-system-x86_64 -accel tcg -m 384 -nodefaults -no-reboot -display none -serial "pipe:$work/$1-console" \
     -qmp "pipe:$work/$1-qmp" -kernel "$ceph_clients"/boot/vmlinuz-* -initrd "$work/initramfs" \
-    -append "console=ttyS0 no_timer_check panic=-1 quiet" "${@:2}" &
+    -append "console=ttyS0 no_timer_check panic=-1 panic_on_warn=1 quiet" "${@:2}" &
   pids[$1]=$!
   qmp "$1" qmp_capabilities
 }

@@ -247,6 +247,11 @@ impl Handshake {
         derive(&self.entropy, "connection secret")
     }
 
+    /// It is empty in crc mode: Linux prints a warning with a stack trace otherwise.
+    fn secret_for_client(&self) -> Vec<u8> {
+        if self.mode == MODE_SECURE { self.connection_secret().to_vec() } else { Vec::new() }
+    }
+
     fn take_request(&mut self, mut frame: Reader<'_>) -> Result<State, Fault> {
         let method = frame.u32()?;
         let modes = (0..frame.count(4)?).map(|_| frame.u32()).collect::<Result<Vec<_>, _>>()?;
@@ -302,7 +307,7 @@ impl Handshake {
         if answer != self.challenge().wrapping_add(1) {
             return Err(Fault::Denied);
         }
-        let secret = self.connection_secret();
+        let secret = self.secret_for_client();
         let reply =
             cephx::encrypt(&session_key, |out| _ = out.u8(2).u64(nonce.wrapping_add(1)).bytes(&secret));
         Ok(self.accept(client, session_key, &encode(|out| _ = out.bytes(&reply))))
@@ -313,7 +318,7 @@ impl Handshake {
         let State::Grant(key, services) = self.state else { return };
         let mut out = Writer::default();
         let session_key = grant.write_auth(out.u16(GET_AUTH_SESSION_KEY).u32(0), services, &key);
-        let secret = cephx::encrypt(&session_key, |out| _ = out.bytes(&self.connection_secret()));
+        let secret = cephx::encrypt(&session_key, |out| _ = out.bytes(&self.secret_for_client()));
         out.bytes(&encode(|out| _ = out.bytes(&secret)));
         out.bytes(&encode(|out| grant.write_services(out, services, &session_key)));
         self.state = self.accept(grant.client.clone(), session_key, &out.finish());

@@ -75,6 +75,7 @@ impl DaemonPlan {
                 store: PathBuf::from("store"),
                 store_bytes: self.store_bytes,
                 read_cache_bytes: None,
+                discard: None,
                 index_cache_bytes: None,
                 memory_target_bytes: None,
                 location: [("root", "default"), ("host", self.host.as_str())]

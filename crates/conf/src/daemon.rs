@@ -68,6 +68,9 @@ pub struct OsdConf {
     /// Memory in bytes for the whole OSD, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_target_bytes: Option<u64>,
+    /// Whether it returns freed space to its disk, if that is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discard: Option<bool>,
     /// Location in the CRUSH hierarchy, by level, such as `host = "n1"`.
     pub location: BTreeMap<String, String>,
 }

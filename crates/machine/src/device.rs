@@ -3,6 +3,7 @@
 use anyhow::{Context, anyhow, bail};
 use cairn_command::text;
 use cairn_net::random_u64;
+use cairn_node::disks::signatures;
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileDevice, FileMedium, OpenError};
 use cairn_store::format::superblock::Superblock;
@@ -10,6 +11,7 @@ use cairn_store::{CreateOptions, Engine, StoreError};
 use cairn_types::Fsid;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -69,6 +71,13 @@ fn new_file(path: &Path, size: u64) -> anyhow::Result<Arc<FileMedium>> {
 }
 
 fn existing(path: &Path, size: Option<u64>, force: bool) -> anyhow::Result<Arc<FileMedium>> {
+    // A size that does not fit is refused below, before anything is lost.
+    if force
+        && size
+            .is_none_or(|size| open(path, Access::ReadOnly).is_ok_and(|it| it.geometry().len_bytes == size))
+    {
+        wipe(path)?;
+    }
     let medium = FileMedium::open(path, Access::ReadWrite)?;
     if !force {
         refuse_content(&medium, path, "--force")?;
@@ -120,7 +129,39 @@ pub fn refuse_content(medium: &FileMedium, path: &Path, option: &str) -> anyhow:
             path.display()
         );
     }
-    Ok(())
+    match signatures(path)?.join(", ").as_str() {
+        "" => Ok(()),
+        kinds => bail!(
+            "{} is not empty: it has a signature of {kinds}; overwrite it with {option}",
+            path.display()
+        ),
+    }
+}
+
+/// Only a block device is claimed by what its signatures name.
+fn is_block_device(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| found.file_type().is_block_device())
+}
+
+pub(crate) fn signatures(path: &Path) -> anyhow::Result<Vec<String>> {
+    if !is_block_device(path) {
+        return Ok(Vec::new());
+    }
+    signatures::find(path).with_context(|| format!("cannot examine {}", path.display()))
+}
+
+/// Erases all signatures of a disk, so that no RAID array takes it after the next boot.
+pub(crate) fn wipe(path: &Path) -> anyhow::Result<()> {
+    if !is_block_device(path) {
+        return Ok(());
+    }
+    // This names whoever uses it. The end may have metadata of a controller that libblkid does not know.
+    let medium = FileMedium::open(path, Access::ReadWrite)?;
+    let (failed, len_bytes) = (|| format!("cannot wipe {}", path.display()), medium.geometry().len_bytes);
+    let end_bytes = PROBE_BYTES.min(len_bytes);
+    medium.zero(len_bytes - end_bytes, end_bytes).and_then(|()| medium.sync()).with_context(failed)?;
+    drop(medium);
+    signatures::erase(path).with_context(failed)
 }
 
 /// A random (version 4) UUID.

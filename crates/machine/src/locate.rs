@@ -60,10 +60,22 @@ impl Owner {
 /// Corrects the link of an OSD that is about to start, if its store is on another disk.
 pub async fn before_start(conf: &DaemonConf) -> anyhow::Result<()> {
     let link = store::path_of(conf)?;
-    match Owner::of(conf) {
-        Some(owner) if may_move(&link) && !owner.is_on(&link) => search(conf).await,
-        _ => Ok(()),
+    if Owner::of(conf).is_some_and(|owner| may_move(&link) && !owner.is_on(&link)) {
+        search(conf).await?;
     }
+    // The start does not wait for it. Erasing them could hit a block that has data by now.
+    std::thread::spawn(move || {
+        for kind in crate::device::signatures(&link)
+            .unwrap_or_default()
+            .iter()
+            .filter(|kind| kind.ends_with("raid_member"))
+        {
+            tracing::warn!(
+                "the disk still has a signature of {kind}, so an array may take it at the next boot: `cairn osd replace` with --wipe erases that"
+            );
+        }
+    });
+    Ok(())
 }
 
 /// Like [`before_start`], but also if the link leads to an earlier store of this OSD, which only the monitors know.

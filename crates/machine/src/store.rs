@@ -128,6 +128,9 @@ pub async fn make(
         location: own.location.clone().into_iter().collect(),
     };
     if let Some(disk) = disk {
+        if disk.is_wiped {
+            crate::device::wipe(&disk.path)?;
+        }
         // If the creation is interrupted, this link shows whose incomplete store the disk has.
         let linked = std::os::unix::fs::symlink(&disk.path, &half).and_then(|()| sync_name(&half));
         linked.with_context(|| format!("cannot create {}", half.display()))?;

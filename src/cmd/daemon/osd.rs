@@ -32,6 +32,7 @@ pub async fn run(
         tracing::warn!("memory_target_bytes exceeds this machine's memory; lower it in daemon.toml");
     }
     memory.apply(&mut options.open, &mut options.config);
+    options.open.discards = own.discard.unwrap_or(true);
     let mut stop = std::pin::pin!(stop);
     let mut ended = daemon::run(options.clone(), &mut stop).await;
     if let Err(OsdError::Store { source, .. }) = &ended

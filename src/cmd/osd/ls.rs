@@ -54,6 +54,7 @@ fn summary(disk: &DiskHealth) -> String {
         Some(if disk.problems.is_empty() { "good" } else { "BAD" }.to_owned()),
         disk.wear_percent.map(|wear| format!("{wear}% worn")),
         disk.media_errors.map(|count| format!("{count} media errors")),
+        disk.reallocated_sectors.filter(|count| *count > 0).map(|count| format!("{count} reallocated")),
         disk.temperature_celsius.map(|degrees| format!("{degrees} °C")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

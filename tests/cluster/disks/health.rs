@@ -23,7 +23,7 @@ fn a_failing_disk_is_in_health_lists_and_metrics() {
     let output = init.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     host.wait_for_health(&format!("{disk} on {}, osd.0: SMART status FAILED", host.name));
-    assert!(host.ok(&["osd", "ls"]).contains("BAD, 8 media errors, 25 °C"));
+    assert!(host.ok(&["osd", "ls"]).contains("BAD, 8 media errors, 1975 reallocated, 25 °C"));
     soon("the mgr knows", || host.metric("cairn_node_disk_media_errors") == 8.0);
 }
 

@@ -79,7 +79,12 @@ impl Guest {
     fn run(mut command: Command, kernel: &Path, initramfs: &Path, hardware: &[&str]) -> Self {
         command
             .args(["-accel", "tcg", "-m", "256", "-nodefaults", "-no-reboot", "-display", "none"])
-            .args(["-serial", "stdio", "-append", "console=ttyS0 no_timer_check panic=-1 quiet"])
+            .args([
+                "-serial",
+                "stdio",
+                "-append",
+                "console=ttyS0 no_timer_check panic=-1 panic_on_warn=1 quiet",
+            ])
             .arg("-kernel")
             .arg(kernel)
             .arg("-initrd")

@@ -35,6 +35,8 @@ pub struct DiskHealth {
     pub wear_percent: Option<u8>,
     /// Errors that it could not correct.
     pub media_errors: Option<u64>,
+    /// Sectors that it has replaced by spare ones.
+    pub reallocated_sectors: Option<u64>,
     /// Its temperature.
     pub temperature_celsius: Option<i16>,
     /// What health warns of.
@@ -43,8 +45,14 @@ pub struct DiskHealth {
 
 impl From<Smart> for DiskHealth {
     fn from(smart: Smart) -> Self {
-        let Smart { wear_percent, media_errors, temperature_celsius, .. } = smart;
-        DiskHealth { wear_percent, media_errors, temperature_celsius, problems: smart.problems() }
+        let Smart { wear_percent, media_errors, reallocated_sectors, temperature_celsius, .. } = smart;
+        DiskHealth {
+            wear_percent,
+            media_errors,
+            reallocated_sectors,
+            temperature_celsius,
+            problems: smart.problems(),
+        }
     }
 }
 

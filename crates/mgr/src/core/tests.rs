@@ -178,7 +178,7 @@ pub(crate) fn overview(health: Health) -> Overview {
                     wear_percent: Some(19),
                     media_errors: Some(7),
                     temperature_celsius: Some(36),
-                    temperature_limit_celsius: None,
+                    ..Default::default()
                 }),
                 is_rotational: true,
                 osds: Vec::new(),

@@ -5,11 +5,15 @@
 //! | which disks there are and what is on them, by `lsblk`; without I/O | `lsblk` |
 //! | lights by which somebody finds a disk | `light` |
 //! | partitions for several OSDs on one disk | `partitions` |
+//! | signatures of former users of a disk | `signatures` |
+//! | health, also behind RAID controllers | `smart`, `raid` |
 //! | asks `lsblk`; whether an OSD may have a disk | here |
 
 pub mod light;
 mod lsblk;
 pub mod partitions;
+mod raid;
+pub mod signatures;
 pub mod smart;
 mod tool;
 

@@ -10,14 +10,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, FallocateFlags, StatxFlags};
+use rustix::fs::{AtFlags, FallocateFlags, IFlags, StatxFlags};
 use rustix::io::Errno;
 
-use super::lock;
+pub use super::holder::Holder;
 use super::threads::ThreadQueue;
 use super::trim::{self, Trimmer};
 use super::uring::UringQueue;
 use super::{AlignedBuf, BlockingDevice, BufferPool, Completion, Device, Geometry, Io, Wait, Waker};
+use super::{lock, log_unit};
 
 /// Maximum number of operations in flight. NVMe and virtio disks reach their full rate well below it. More
 /// would only wait in the block layer, where they can no longer be sorted or joined.
@@ -48,9 +49,9 @@ pub enum OpenError {
         /// The system's error.
         source: io::Error,
     },
-    /// Another process, or another handle of this process, has locked it.
-    #[error("{path} is in use by another process; stop that process first", path = .0.display())]
-    InUse(PathBuf),
+    /// The kernel, another process or another handle of this process has claimed it.
+    #[error("{path} is in use by {holder}", path = .0.display(), holder = .1)]
+    InUse(PathBuf, Holder),
     /// The path is a directory, a socket or the like.
     #[error("{path} is neither a regular file nor a block device", path = .0.display())]
     NotStorage(PathBuf),
@@ -111,7 +112,10 @@ impl FileMedium {
         let until = Instant::now() + BUSY_TIMEOUT;
         loop {
             match Self::open_now(path, access) {
-                Err(OpenError::InUse(_)) if Instant::now() < until => std::thread::sleep(BUSY_INTERVAL),
+                Err(OpenError::InUse(..)) if Instant::now() < until => std::thread::sleep(BUSY_INTERVAL),
+                Err(OpenError::InUse(path, _)) => {
+                    return Err(OpenError::InUse(path.clone(), Holder::of(&path)));
+                }
                 opened => return opened,
             }
         }
@@ -137,11 +141,11 @@ impl FileMedium {
             opened => (opened, true),
         };
         let file = file.map_err(|source| match Errno::from_io_error(&source) {
-            Some(Errno::BUSY) => OpenError::InUse(path.to_owned()),
+            Some(Errno::BUSY) => OpenError::InUse(path.to_owned(), Holder::Unknown),
             _ => system("open")(source),
         })?;
         lock::take(&file, kind.is_block_device(), access).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => OpenError::InUse(path.to_owned()),
+            io::ErrorKind::WouldBlock => OpenError::InUse(path.to_owned(), Holder::Unknown),
             _ => system("lock")(error),
         })?;
         if !direct {
@@ -169,6 +173,13 @@ impl FileMedium {
     pub fn create(path: &Path, len_bytes: u64) -> Result<Arc<Self>, OpenError> {
         let system = |source| OpenError::System { action: "create", path: path.to_owned(), source };
         let file = File::create_new(path).map_err(system)?;
+        // On btrfs each overwrite would move its blocks. The flag only works on an empty file.
+        if is_on_btrfs(&file)
+            && let Err(error) = rustix::fs::ioctl_getflags(&file)
+                .and_then(|flags| rustix::fs::ioctl_setflags(&file, flags | IFlags::NOCOW))
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot switch copy-on-write off; writes will be slow");
+        }
         file.set_len(len_bytes).and_then(|()| file.sync_all()).map_err(system)?;
         // The directory entry must survive a power cut too.
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -327,6 +338,10 @@ fn unit_after_probe(read: Result<usize, Errno>) -> u32 {
     if read == Err(Errno::INVAL) { 4096 } else { 512 }
 }
 
+fn is_on_btrfs(file: &File) -> bool {
+    rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type as u32 == libc::BTRFS_SUPER_MAGIC as u32)
+}
+
 /// Physical sector size of the disk under a file system, if there is exactly one disk.
 fn physical_sector(file: &File) -> Option<u32> {
     queue_setting(device_number(file, false)?, "physical_block_size")
@@ -371,6 +386,16 @@ impl BlockingDevice for FileMedium {
         };
         // The format has only these two units.
         if physical.unwrap_or(0).max(self.geometry.sector_bytes) > 512 { 4096 } else { 512 }
+    }
+
+    fn log_unit_bytes(&self, log_offset: u64) -> io::Result<u32> {
+        // NVMe tells its preferred unit only there. btrfs takes shorter direct writes through the page cache.
+        let device = device_number(&self.file, self.is_block_device).filter(|_| self.direct);
+        let prefers_pages = device.and_then(|device| queue_setting(device, "minimum_io_size")) > Some(512);
+        if self.physical_sector_bytes() > 512 || prefers_pages || is_on_btrfs(&self.file) {
+            return Ok(4096);
+        }
+        if self.is_block_device { log_unit::measure(self, log_offset) } else { Ok(512) }
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

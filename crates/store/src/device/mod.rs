@@ -18,7 +18,9 @@ pub mod checked;
 pub(crate) mod crypt;
 pub(crate) mod fetch;
 pub mod file;
+mod holder;
 mod lock;
+mod log_unit;
 pub mod overlay;
 pub mod sim;
 pub(crate) mod sparse;
@@ -151,6 +153,14 @@ pub trait BlockingDevice: Send + Sync + fmt::Debug {
     /// Unit in which the medium itself writes, if that is larger than [`Geometry::sector_bytes`]. At most 4096 bytes.
     fn physical_sector_bytes(&self) -> u32 {
         self.geometry().sector_bytes
+    }
+
+    /// The unit for a new log, which begins at this offset and is all zeros. Finding it may write zeros there.
+    ///
+    /// # Errors
+    /// I/O errors of the medium.
+    fn log_unit_bytes(&self, _log_offset: u64) -> io::Result<u32> {
+        Ok(self.physical_sector_bytes())
     }
 
     /// Fills `out` from `offset`.

@@ -8,9 +8,19 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 /// `_IO(0x12, 119)` of `linux/fs.h`.
 const BLKDISCARD: libc::Ioctl = libc::_IO(0x12, 119);
+
+/// Many SATA SSDs do nothing else during a TRIM. From this duration on, they get nine times as long for other work.
+const SLOW: Duration = Duration::from_millis(2);
+/// A store whose oldest request stands still for seconds counts as hung.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+fn pause_after(took: Duration) -> Duration {
+    if took < SLOW { Duration::ZERO } else { (9 * took).min(PAUSE_MAX) }
+}
 
 /// Discards a range of a block device, and waits for it.
 pub(super) fn discard(device: BorrowedFd<'_>, offset: u64, len: u64) -> io::Result<()> {
@@ -35,8 +45,12 @@ impl Trimmer {
     pub fn new(medium: Arc<FileMedium>, waker: Arc<dyn Waker>) -> io::Result<Self> {
         let ((jobs, next), (done, results)) = (channel(), channel());
         let thread = std::thread::Builder::new().name("store-trim".into()).spawn(move || {
+            let mut rests_until = Instant::now();
             for (tag, offset, len) in next {
+                std::thread::sleep(rests_until.saturating_duration_since(Instant::now()));
+                let began = Instant::now();
                 let result = medium.check_write(offset, len).and_then(|()| medium.discard(offset, len));
+                rests_until = Instant::now() + pause_after(began.elapsed());
                 let _ = done.send(Completion { tag, buf: None, result });
                 waker.wake();
             }
@@ -67,4 +81,10 @@ impl Drop for Trimmer {
             let _ = thread.join();
         }
     }
+}
+
+#[test]
+fn slow_discards_take_a_tenth_of_the_time() {
+    let pauses = [1, 2, 30, 5_000].map(|ms| pause_after(Duration::from_millis(ms)).as_millis());
+    assert_eq!(pauses, [0, 18, 270, 1_000]);
 }

@@ -28,7 +28,7 @@ impl<D: Device> Engine<D> {
         self.releases += u64::from(!freed.is_empty());
         freed.sort_unstable_by_key(|freed| freed.unit);
         let (least, most) = ((DISCARD_BYTES_MIN / BLOCK_BYTES) as usize, DISCARD_BYTES_MAX / BLOCK_BYTES);
-        let can_discard = self.device.raw().geometry().discard;
+        let can_discard = self.may_discard && self.device.raw().geometry().discard;
         let mut areas = Vec::new();
         for run in freed.chunk_by(|a, b| a.unit + 1 == b.unit && a.discard == b.discard) {
             if !(can_discard && run[0].discard && run.len() >= least) {
@@ -145,6 +145,20 @@ mod tests {
         checkpoint(&mut engine);
         assert_eq!(medium.stats().discards, 200);
         assert_eq!(engine.state.alloc.free_blocks(), free + 200 * PIECE as u64 / BLOCK_BYTES);
+    }
+
+    #[test]
+    fn without_discards_freed_blocks_are_free_at_once() {
+        let (mut engine, medium) = store(64 << 20);
+        engine.may_discard = false;
+        fill(&mut engine, 20);
+        let free = engine.state.alloc.free_blocks();
+        commit(&mut engine, removal(20));
+        checkpoint(&mut engine);
+        assert_eq!(
+            (medium.stats().discards, engine.state.alloc.free_blocks() - free),
+            (0, 20 * PIECE as u64 / BLOCK_BYTES)
+        );
     }
 
     #[test]

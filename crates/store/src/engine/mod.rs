@@ -203,6 +203,7 @@ pub struct Engine<D: Device> {
     evicts_from: u64,
     audit: audit::Audit,
     discards: Discards,
+    may_discard: bool,
     /// Whether background write-back is active. It continues until little is left.
     is_writing_back: bool,
     /// Whether no transaction has arrived since [`Self::rest`].

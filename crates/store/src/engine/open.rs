@@ -71,6 +71,8 @@ pub struct OpenOptions {
     /// objects share the block. Otherwise the change is rejected. For callers that have other copies of the
     /// data, and fetch one when they read the block.
     pub keeps_damage: bool,
+    /// Whether freed blocks are returned to a medium that takes them.
+    pub discards: bool,
 }
 
 impl Default for OpenOptions {
@@ -83,6 +85,7 @@ impl Default for OpenOptions {
             cluster: None,
             stops_at_refusal: false,
             keeps_damage: false,
+            discards: true,
         }
     }
 }
@@ -182,6 +185,9 @@ impl<D: Device> Engine<D> {
             device.write_at(at, &zeros[..len as usize]).map_err(failed("write the log", at))?;
             at += len;
         }
+        superblock.log_unit_bytes = device
+            .log_unit_bytes(superblock.log_offset)
+            .map_err(failed("write the log", superblock.log_offset))?;
         let device = unlock(&device, &superblock, key.map(|(key, _)| key))?;
         let checkpoint = Checkpoint { next_seq: 1, next_nid: 1, ..Checkpoint::default() };
         Index::create(Arc::clone(&device), (superblock.index_offset, superblock.index_bytes), checkpoint)?;
@@ -272,6 +278,7 @@ impl<D: Device> Engine<D> {
             evicts_from: 0,
             audit: super::audit::Audit::at_open(),
             discards: Discards::default(),
+            may_discard: options.discards,
             is_writing_back: false,
             is_resting: false,
             reads: Reads::default(),

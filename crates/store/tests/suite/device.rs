@@ -269,7 +269,7 @@ fn a_loop_device_is_trimmed_and_locked_without_keeping_udev_out() {
     // The kernel still has the claim of the closed ring.
     drop(FileDevice::open(&path).unwrap());
     let _readers = [(); 2].map(|()| FileMedium::open(&path, Access::ReadOnly).unwrap());
-    assert!(matches!(FileDevice::open(&path), Err(OpenError::InUse(_))));
+    assert!(matches!(FileDevice::open(&path), Err(OpenError::InUse(..))));
 }
 
 /// The ring of a killed process keeps the lock like this.
@@ -296,7 +296,7 @@ fn a_device_has_one_writer_or_many_readers() {
     let path = fixture.device.medium().path().to_owned();
     for access in [Access::ReadWrite, Access::ReadOnly] {
         let error = FileMedium::open(&path, access).expect_err("in use");
-        assert!(matches!(error, OpenError::InUse(_)));
+        assert!(matches!(error, OpenError::InUse(..)));
         assert!(error.to_string().contains("in use by another process"), "{error}");
     }
     let blocking = fixture.device.blocking();

@@ -60,11 +60,16 @@ export function diskTables({ me, nodes, disks, osds, balancer }, only) {
   ];
 }
 
-/** @param {{wear_percent: ?number, media_errors: ?number, temperature_celsius: ?number, problems: string[]} | null} smart */
+/** @param {{wear_percent: ?number, media_errors: ?number, reallocated_sectors: ?number, temperature_celsius: ?number, problems: string[]} | null} smart */
 function diskHealth(smart) {
   if (!smart) return null;
   if (smart.problems.length > 0) return badge([smart.problems.join(', '), 'bad']);
-  const values = [[smart.wear_percent, '% worn'], [smart.media_errors, ' media errors'], [smart.temperature_celsius, ' °C']];
+  const values = [
+    [smart.wear_percent, '% worn'],
+    [smart.media_errors, ' media errors'],
+    [smart.reallocated_sectors || null, ' reallocated'],
+    [smart.temperature_celsius, ' °C'],
+  ];
   return values.filter(([value]) => value !== null).map((parts) => parts.join('')).join(', ') || 'good';
 }
 
