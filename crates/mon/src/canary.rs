@@ -25,5 +25,7 @@ cairn_types::canaries! {
         ShardsIgnoreRooms,
         /// Leaves rejections out of the state, so that the next leader does not know them.
         RejectionNotStored,
+        /// Takes out a machine that serves if fewer machines are out then.
+        RepairDownsServing,
     }
 }

@@ -176,7 +176,8 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store, the lock and the shards.
-    pub const TOO_RARE: [(&'static str, Canary); 29] = [
+    pub const TOO_RARE: [(&'static str, Canary); 30] = [
+        ("repair-downs-serving", Canary::Placement(Mon::RepairDownsServing)),
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),

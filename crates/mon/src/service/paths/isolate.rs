@@ -2,6 +2,7 @@
 
 use super::Paths;
 use super::cover::{self, Cost};
+use crate::Canary;
 use crate::service::health::Quorum;
 use crate::service::osd::redundancy::{has_inactive_pgs, needed_pgs};
 use crate::service::timing::REPORT_LIFETIME_MS;
@@ -117,9 +118,19 @@ impl Paths {
         now: Steady,
     ) -> Vec<LeaderCommand> {
         let (map, up, now) = (state.osd_map(), self.up(state), ms(now));
-        let (edges, silent) = self.disputes(state, &up, quorum.leader.as_deref(), now);
+        let (mut edges, mut given) = self.disputes(state, &up, quorum.leader.as_deref(), now);
+        // A machine that is out stays the culprit while the others serve. Otherwise the last faulty paths of a repair
+        // would make a smaller set of the machines that have the newest writes.
+        if !lacks_replicas(digest) && !Canary::RepairDownsServing.is_on() {
+            let serves = |host: &str| up.contains_key(host) && !self.is_blamed(host, now);
+            let ends = edges.iter().flat_map(|&[one, other]| [[one, other], [other, one]]);
+            given.extend(
+                ends.filter(|[out, other]| !up.contains_key(*out) && serves(other)).map(|[out, _]| out),
+            );
+            edges.retain(|hosts| !hosts.iter().any(|host| given.contains(host)));
+        }
         let choose = |cost: &dyn Fn(&str) -> Cost| -> BTreeSet<String> {
-            cover::smallest(&edges, &cost).union(&silent).map(|host| (*host).to_owned()).collect()
+            cover::smallest(&edges, &cost).union(&given).map(|host| (*host).to_owned()).collect()
         };
         let settled = choose(&|host| [self.standing(host, up.contains_key(host), now), 0, 0, 0, 0, 0]);
         if !settled.iter().any(|host| up.contains_key(host)) {
