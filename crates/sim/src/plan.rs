@@ -290,7 +290,7 @@ fn draw_faults(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
         Profile::Partial | Profile::PartialWide => {
             return partial::draw(rng, shape, shape.osds - shape.late_osds);
         }
-        Profile::Narrow | Profile::Growth => rng.between(30, 90),
+        Profile::Narrow | Profile::Growth | Profile::HardDisks => rng.between(30, 90),
         Profile::Monitors => rng.between(60, 150),
         Profile::Light => rng.between(6, 20),
         Profile::Heavy => rng.between(15, 60),
@@ -358,7 +358,7 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
     let spell_ms = [rng.between(10, 400), rng.between(400, 3_000), rng.between(3_000, 12_000)];
     let for_ms = spell_ms[rng.below(3) as usize];
     match profile {
-        Profile::Narrow => return draw_narrow(rng, shape, osd, process, for_ms),
+        Profile::Narrow | Profile::HardDisks => return draw_narrow(rng, shape, osd, process, for_ms),
         Profile::Monitors => return monitors::draw_all(rng, shape, for_ms),
         Profile::Images => return draw_images(rng, shape, process, for_ms),
         Profile::Full | Profile::Ageing => return draw_full(rng, shape, osd, process, for_ms),

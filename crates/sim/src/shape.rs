@@ -43,10 +43,13 @@ pub enum Profile {
     PartialWide,
     /// Wide erasure codes that change, under a guest with snapshots that verifies every byte.
     Coded,
+    /// The faults of `Narrow` on hard disks, most of which have their logs on flash.
+    HardDisks,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 12] = [
+    pub const ALL: [Profile; 13] = [
+        Profile::HardDisks,
         Profile::Coded,
         Profile::Narrow,
         Profile::Monitors,
@@ -76,12 +79,13 @@ impl std::str::FromStr for Profile {
             "wide" => Ok(Profile::Wide),
             "ageing" => Ok(Profile::Ageing),
             "growth" => Ok(Profile::Growth),
+            "hard-disks" => Ok(Profile::HardDisks),
             "coded" => Ok(Profile::Coded),
             "partial" => Ok(Profile::Partial),
             "partial-wide" => Ok(Profile::PartialWide),
             _ => Err(format!(
                 "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing, growth, \
-                 coded, partial or partial-wide"
+                 coded, hard-disks, partial or partial-wide"
             )),
         }
     }
@@ -100,6 +104,7 @@ impl std::fmt::Display for Profile {
             Profile::Ageing => "ageing",
             Profile::Growth => "growth",
             Profile::Coded => "coded",
+            Profile::HardDisks => "hard-disks",
             Profile::Partial => "partial",
             Profile::PartialWide => "partial-wide",
         })
@@ -159,6 +164,13 @@ pub struct Ageing {
     pub has_dense_maps: bool,
 }
 
+/// Disks that take 8 ms for a random access.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HardDisks {
+    /// Whether log and index are on flash.
+    pub has_flash_log: bool,
+}
+
 /// The cluster of a run, and its load.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shape {
@@ -202,6 +214,10 @@ pub struct Shape {
     pub index_bytes: u64,
     /// Load of unusual size.
     pub bulk: Option<Bulk>,
+    /// The kind of all disks, if they are not flash.
+    pub hard_disks: Option<HardDisks>,
+    /// Whether clients only write single blocks, as fast as they can.
+    pub floods: bool,
     /// Load that fills the index.
     pub ageing: Option<Ageing>,
     /// Whether a mgr reports the state of OSDs and groups to the monitors.
@@ -260,6 +276,7 @@ impl Shape {
                 return Shape::partial(seed, profile == Profile::PartialWide);
             }
             Profile::Coded => return Shape::coded(seed),
+            Profile::HardDisks => return Shape::on_hard_disks(seed),
             Profile::Wide => (3, rng.between(60, 66)),
         };
         // There are more OSDs than hosts: some hosts have two or three.
@@ -305,6 +322,8 @@ impl Shape {
                 ballast: 0,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
+                hard_disks: None,
+                floods: false,
                 ageing: None,
                 grows: false,
                 verifies: false,
@@ -335,6 +354,8 @@ impl Shape {
                 ballast: 0,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
+                hard_disks: None,
+                floods: false,
                 ageing: None,
                 grows: false,
                 verifies: false,
@@ -369,6 +390,8 @@ impl Shape {
                 disk_bytes: Vec::new(),
                 index_bytes: INDEX_BYTES,
                 bulk: None,
+                hard_disks: None,
+                floods: false,
                 ageing: None,
                 grows: false,
                 verifies: false,
@@ -402,6 +425,8 @@ impl Shape {
                 ballast: 0,
                 index_bytes: 8 << 30,
                 bulk: Some(Bulk::draw(rng)),
+                hard_disks: None,
+                floods: false,
                 ageing: None,
                 grows: false,
                 verifies: false,
@@ -414,7 +439,7 @@ impl Shape {
         let lockers = match profile {
             Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide | Profile::Ageing => 0,
             Profile::Light | Profile::Heavy => [0, 0, 1, 2][rng.below(4) as usize],
-            Profile::Coded | Profile::Partial | Profile::PartialWide => 0,
+            Profile::Coded | Profile::HardDisks | Profile::Partial | Profile::PartialWide => 0,
             Profile::Images => rng.between(2, 3) as u16,
             Profile::Growth => u16::from(rng.permille(150)),
         };
@@ -444,6 +469,8 @@ impl Shape {
             // Snapshots preserve many objects, each with an entry in the index.
             index_bytes: if profile == Profile::Images { 4 * INDEX_BYTES } else { INDEX_BYTES },
             bulk: None,
+            hard_disks: None,
+            floods: false,
             ageing: None,
             grows: false,
             verifies: false,
@@ -504,6 +531,21 @@ impl Shape {
             scrubs: false,
             // Some runs outlast the time for which the monitors believe a report or a beacon.
             busy_ms: if rng.permille(50) { 90_000 } else { 20_000 },
+            ..Shape::draw(seed, Profile::Narrow)
+        }
+    }
+
+    /// Enough blocks that sweeps overtake overwrites.
+    fn on_hard_disks(seed: u64) -> Shape {
+        let rng = &mut Rng::fork(seed, "hard disks");
+        let hard_disks = HardDisks { has_flash_log: rng.permille(850) };
+        Shape {
+            objects: rng.between(2, 24) as u32,
+            blocks: rng.between(1, 24) as u32,
+            log_bytes: LOG_BYTES << rng.below(2),
+            hard_disks: Some(hard_disks),
+            floods: rng.permille(200),
+            busy_ms: rng.between(8_000, 14_000),
             ..Shape::draw(seed, Profile::Narrow)
         }
     }

@@ -4,8 +4,12 @@
 mod bad_sectors;
 #[path = "canaries.rs"]
 mod canaries;
+#[path = "hard_disks.rs"]
+mod hard_disks;
 #[path = "report.rs"]
 mod report;
+#[path = "rooms.rs"]
+mod rooms;
 #[path = "scenarios.rs"]
 mod scenarios;
 #[path = "seeds.rs"]

@@ -46,6 +46,8 @@ fn cluster_with(mons: u16) -> Shape {
         ballast: 0,
         index_bytes: INDEX_BYTES,
         bulk: None,
+        hard_disks: None,
+        floods: false,
         ageing: None,
         grows: false,
         verifies: false,

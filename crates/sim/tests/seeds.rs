@@ -162,6 +162,11 @@ fn clusters_serve_during_partial_faults() {
 }
 
 #[test]
+fn first_seeds_on_hard_disks_hold() {
+    hold(1..=20, Profile::HardDisks);
+}
+
+#[test]
 fn a_growing_cluster_serves_during_a_partial_fault() {
     hold(1..=2, Profile::PartialWide);
 }

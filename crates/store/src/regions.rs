@@ -27,7 +27,8 @@ const INDEX_BYTES_SMALL: u64 = 256 << 20;
 /// Minimum size of the index region if the options do not set one.
 const INDEX_BYTES_MIN: u64 = 4 << 20;
 
-pub(crate) fn log_bytes(device_bytes: u64) -> u64 {
+/// Size of the log of a new store on a device of this size.
+pub fn log_bytes(device_bytes: u64) -> u64 {
     let small = (device_bytes / LOG_SHARE_SMALL).min(LOG_BYTES_SMALL);
     let share = (device_bytes / LOG_SHARE)
         .clamp(small, LOG_BYTES_DEFAULT)

@@ -48,6 +48,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         log_bytes: args.log_size,
         index_bytes: args.index_size,
         force: args.force,
+        has_flash_log: false,
     };
     let superblock = make(&args.device, args.size, &options)?;
     let store = Fsid(superblock.store).to_string();

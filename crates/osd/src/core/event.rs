@@ -40,6 +40,8 @@ pub struct Usage {
     pub growth: Option<Growth>,
     /// A number that changes while the disk completes its requests.
     pub device_progress: u64,
+    /// A number that changes while writes wait for a hard disk to catch up with its log on flash.
+    pub holds: u64,
     /// What the store has found in its own metadata.
     pub damage: cairn_store::MetadataDamage,
     /// Reads of data that the disk has failed since the start.

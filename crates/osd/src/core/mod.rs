@@ -469,6 +469,7 @@ impl Osd {
             Event::Queried { token, answer } => self.queried(token, answer),
             Event::Usage(usage) => {
                 let was_full = self.counts_as_full();
+                self.store_waits.held(usage.holds, usage.device_progress);
                 self.store_waits.progressed(usage.device_progress);
                 self.fullness.told(usage);
                 self.fullness.repeat_if_vague(self.now.steady, self.config.failsafe_full);

@@ -15,6 +15,11 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 const SLOW_COMMIT_US: u64 = 2_000;
 const SLOW_COMMITS_MAX: usize = 4_096;
 
+/// Operations per second of a working hard disk together with its log, at the least.
+const HARD_DISK_RATE_MIN: u64 = 100;
+/// Time after a wait for the hard disk in which transactions still show it.
+const HELD_FOR: Duration = Duration::from_secs(10);
+
 /// Unanswered requests to the store, by age.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StoreWaits {
@@ -44,6 +49,8 @@ pub(super) struct StoreWaits {
     worked_after: Duration,
     /// `ran` when the store last answered a write, and a query.
     answered_at: (Duration, Duration),
+    /// The last [`super::Usage::holds`], and `ran` until which durations tell of the load and not of the disk.
+    holds: (u64, Duration),
 }
 
 impl StoreWaits {
@@ -96,6 +103,7 @@ impl StoreWaits {
             (0, None) if !self.writes.is_empty() => self.mean_us,
             _ => us / commits.max(1),
         };
+        let mean_us = if self.ran < self.holds.1 { 0 } else { mean_us };
         self.mean_us = mean_us;
         u32::try_from(mean_us).unwrap_or(u32::MAX)
     }
@@ -121,6 +129,16 @@ impl StoreWaits {
         self.answered_at.1 = self.ran;
         self.reads.pop_front_if(|(first, _)| *first == token);
         self.queries.remove(&token)
+    }
+
+    /// Takes a reading of the waits for a hard disk. The first OSD whose log is full slows all writers down, so the
+    /// others stay at the latency of flash. That must not make a working disk look slow.
+    pub fn held(&mut self, holds: u64, progress: u64) {
+        let (before, read_at) = self.progress;
+        let least = HARD_DISK_RATE_MIN * (self.ran - read_at).as_millis() as u64 / 1_000;
+        if std::mem::replace(&mut self.holds.0, holds) != holds && progress.saturating_sub(before) >= least {
+            self.holds.1 = self.ran + HELD_FOR;
+        }
     }
 
     /// Takes a reading of the disk's progress.

@@ -23,6 +23,7 @@ pub fn look<D: Device>(engine: &mut Engine<D>) -> Usage {
     let stored = engine.usage();
     let mut usage = Usage {
         device_progress: engine.device_progress(),
+        holds: engine.counters().holds,
         damage: engine.metadata_damage(),
         read_errors: engine.read_errors(),
         ..usage_of(&stored)

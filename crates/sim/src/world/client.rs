@@ -311,12 +311,16 @@ impl World {
         if client.rng.permille(20) {
             pause_us = client.rng.between(100_000, 1_500_000);
         }
+        let floods = self.shape.floods;
+        if floods {
+            pause_us = client.rng.between(2_000, 6_000);
+        }
         self.line.after_us(pause_us, Ev::ClientThink { client: n, life });
         let Some(pool) = self.pool else { return };
         if client.asked.len() >= IN_FLIGHT_MAX {
             return;
         }
-        let journal = client.rng.permille(JOURNAL_PERMILLE);
+        let journal = client.rng.permille(JOURNAL_PERMILLE) && !floods;
         let ballast = self.shape.ballast > 0 && client.rng.permille(BALLAST_PERMILLE);
         let submit = if ballast {
             self.ballast_operation(n, pool, None)
@@ -394,7 +398,7 @@ impl World {
         let by = client.id?;
         let number = client.rng.below(u64::from(self.shape.objects)) as u32;
         let first = client.rng.below(u64::from(self.shape.blocks)) as u32;
-        let count = if client.rng.permille(750) {
+        let count = if client.rng.permille(750) || self.shape.floods {
             1
         } else {
             client.rng.between(1, u64::from(self.shape.blocks - first)) as u32
@@ -406,7 +410,7 @@ impl World {
         // log.
         let is_cold = number > 0 && number + 1 == self.shape.objects;
         let write_permille = if is_cold { 40 } else { 500 };
-        let is_write = client.rng.permille(write_permille) && n >= self.shape.readers;
+        let is_write = (client.rng.permille(write_permille) || self.shape.floods) && n >= self.shape.readers;
         let sent = self.line.now();
         let (asked, ops, data) = if is_write {
             let mut bytes = Vec::with_capacity(len as usize);

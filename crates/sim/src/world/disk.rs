@@ -14,7 +14,9 @@ use cairn_osd::persist::{
 };
 use cairn_store::Change;
 use cairn_store::device::Wait;
-use cairn_store::device::sim::{Cut, Fault, FaultRule, Image, OpKind, SimDevice, SimHandle, SimOptions};
+use cairn_store::device::sim::{
+    Cut, Fault, FaultRule, Image, OpKind, Platter, SimDevice, SimHandle, SimOptions,
+};
 use cairn_store::engine::runner::Inline;
 use cairn_store::format::superblock::Superblock as StoreSuperblock;
 use cairn_store::fsck::{self, FsckOptions};
@@ -37,6 +39,7 @@ struct Gathering {
 /// The store of an OSD.
 pub(super) struct Disk {
     medium: SimHandle,
+    platter: Option<Platter>,
     engine: Option<Engine<SimDevice>>,
     pub writer: Writer,
     next_token: u64,
@@ -66,8 +69,11 @@ pub(super) struct Disk {
     pub level: Level,
 }
 
-fn options(shuffle: u64) -> SimOptions {
-    SimOptions { shuffle: Some(shuffle), ..SimOptions::default() }
+/// The blocks of these small stores stand for some that are far apart.
+const STRETCH: u64 = 1_000;
+
+fn options(shuffle: u64, platter: Option<Platter>) -> SimOptions {
+    SimOptions { shuffle: Some(shuffle), platter, ..SimOptions::default() }
 }
 
 fn open_options() -> OpenOptions {
@@ -90,7 +96,11 @@ impl Disk {
         let number = superblock.whoami.0.unsigned_abs();
         let own = shape.disk_bytes.get(number as usize).copied();
         let data_bytes = own.unwrap_or_else(|| shape.data_bytes - shape.uneven_bytes * u64::from(number));
-        let device = SimDevice::new(shape.log_bytes + shape.index_bytes + data_bytes, options(shuffle));
+        let has_flash_log = shape.hard_disks.is_some_and(|disks| disks.has_flash_log);
+        let flash_bytes = if has_flash_log { shape.log_bytes + shape.index_bytes + 8_192 } else { 0 };
+        let platter = shape.hard_disks.map(|_| Platter { flash_bytes, stretch: STRETCH });
+        let device =
+            SimDevice::new(shape.log_bytes + shape.index_bytes + data_bytes, options(shuffle, platter));
         let medium = device.handle();
         let create = CreateOptions {
             cluster: superblock.fsid.0,
@@ -99,6 +109,7 @@ impl Disk {
             log_bytes: Some(shape.log_bytes),
             index_bytes: Some(shape.index_bytes),
             force: false,
+            has_flash_log,
         };
         let key = cairn_store::keys::DiskKey::from_bytes([superblock.whoami.0 as u8; 32]);
         Engine::<SimDevice>::create_with_key(
@@ -112,6 +123,7 @@ impl Disk {
         drop(engine);
         Ok(Disk {
             medium,
+            platter,
             engine: None,
             writer: Writer::default(),
             next_token: 1,
@@ -270,7 +282,7 @@ impl Disk {
     pub fn kill(&mut self, shuffle: u64) {
         let image = self.medium.power_cut(&Cut::KeepAll);
         self.engine = None;
-        self.medium = SimDevice::from_image(image, options(shuffle)).handle();
+        self.medium = SimDevice::from_image(image, options(shuffle, self.platter)).handle();
     }
 
     /// Cuts the power. Unflushed writes are lost, torn or kept.
@@ -290,7 +302,7 @@ impl Disk {
         let image: Image = self.medium.power_cut(&cut);
         // Closing an index properly writes to it. Those writes must not reach the new image.
         self.engine = None;
-        self.medium = SimDevice::from_image(image, options(shuffle)).handle();
+        self.medium = SimDevice::from_image(image, options(shuffle, self.platter)).handle();
     }
 
     /// The fill level of the store.
@@ -407,9 +419,11 @@ impl World {
     }
 
     pub(super) fn store_poll(&mut self, osd: OsdId, life: u64) {
+        let now_us = self.now().0;
         let Some(node) = self.living_osd(osd, life) else { return };
         let disk = &mut node.disk;
         disk.polls = false;
+        disk.medium.advance_to(now_us);
         if disk.hangs {
             return;
         }

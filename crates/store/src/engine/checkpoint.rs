@@ -127,13 +127,23 @@ impl<D: Device> Engine<D> {
 
     fn is_checkpoint_due(&self) -> bool {
         let (used, len) = self.log.usage();
+        // A sweep lets writers pin most of the log.
+        let gain = if self.superblock.has_flash_log() { len / 16 } else { len / 4 };
         self.checkpointing.wanted
             || self.starved
             || self.log.replay_bytes() * CHECKPOINT_LOG_SHARE > len.min(REPLAY_BYTES_MAX)
-            || (used * CHECKPOINT_LOG_SHARE > len && used > self.pinned_bytes() + len / 4)
+            || (used * CHECKPOINT_LOG_SHARE > len && used > self.pinned_bytes() + gain)
             || self.state.dirty_entries() > CHECKPOINT_ENTRIES
             // Make freed blocks available before they are needed.
             || self.state.freed_blocks() > self.state.alloc.free_blocks() / 4 + 256
+    }
+
+    /// Whether nothing may be sequenced before a checkpoint has begun. That waits until all blocks are evicted, or it
+    /// would wait for a hard disk to place them.
+    pub(super) fn awaits_checkpoint(&self) -> bool {
+        self.superblock.has_flash_log()
+            && matches!(self.checkpointing.step, Step::None)
+            && self.is_checkpoint_due()
     }
 
     pub(super) fn step_checkpoint(&mut self) {
@@ -144,6 +154,7 @@ impl<D: Device> Engine<D> {
             self.state.index().pace.set(self.is_paced());
         }
         self.checkpointing.step = match std::mem::take(&mut self.checkpointing.step) {
+            Step::None if self.superblock.has_flash_log() && self.durable_seq < self.last_seq => Step::None,
             Step::None if self.is_checkpoint_due() => {
                 self.checkpointing.was_wanted = std::mem::take(&mut self.checkpointing.wanted);
                 let cut = self.last_seq;

@@ -168,7 +168,9 @@ impl<D: Device> Engine<D> {
             let is_full = self.staged_bytes >= 2 * RECORD_BYTES_MAX as u64
                 || self.arriving_bytes >= ARRIVING_BYTES_MAX
                 || self.state.pending.bytes() >= self.dirty_bounds().1
-                || self.is_throttled();
+                || self.is_throttled()
+                || self.awaits_checkpoint()
+                || self.waits_for_sweep();
             if is_full {
                 return;
             }

@@ -58,7 +58,7 @@ impl<D: Device> Engine<D> {
     /// Eviction gains nothing if memory holds as much as half of the log.
     pub(super) fn may_evict(&self) -> bool {
         self.superblock.features.incompat & Features::LEVEL_3 != 0
-            && self.superblock.log_bytes / 2 > self.dirty_bytes as u64
+            && (self.superblock.log_bytes / 2 > self.dirty_bytes as u64 || self.superblock.has_flash_log())
     }
 
     /// Whether new blocks may be evicted now.
@@ -80,11 +80,15 @@ impl<D: Device> Engine<D> {
         self.state.pending.evicted().oldest().map_or(0, |oldest| self.log.bytes_from(oldest.position))
     }
 
-    /// Whether evicted blocks must make room. If not, a full log has a quarter that a checkpoint frees.
-    fn has_evicted_too_much(&self) -> bool {
-        let (len, numbers) = (self.superblock.log_bytes, self.state.pending.evicted().numbers());
-        let longest = self.log.record_bytes(self.body_bytes_max());
-        self.pinned_bytes() > (len / 2).min(len / 4 * 3 - 2 * longest)
+    /// Pinned bytes above which evicted blocks must make room. Below, a full log has a quarter that a checkpoint frees.
+    pub(super) fn evicted_bytes_max(&self) -> u64 {
+        let (len, longest) = (self.superblock.log_bytes, self.log.record_bytes(self.body_bytes_max()));
+        (len / 2).min(len / 4 * 3 - 2 * longest)
+    }
+
+    pub(super) fn has_evicted_too_much(&self) -> bool {
+        let numbers = self.state.pending.evicted().numbers();
+        self.pinned_bytes() > self.evicted_bytes_max()
             || numbers.end - numbers.start
                 > ENTRIES_MAX.min(self.superblock.index_bytes / INDEX_BYTES_PER_ENTRY)
     }
@@ -94,7 +98,8 @@ impl<D: Device> Engine<D> {
         let (start, _) = self.dirty_bounds();
         let pending = &mut self.state.pending;
         let is_in_burst = pending.evicted().blocks() > 0 && pending.evictable() >= BATCH_BLOCKS;
-        if pending.evictable() > 0 && (is_in_burst || pending.bytes() > start) && !self.is_resting {
+        let is_due = (is_in_burst || pending.bytes() > start) && !self.is_resting;
+        if pending.evictable() > 0 && (is_due || self.superblock.has_flash_log()) {
             pending.evict();
         }
     }
@@ -106,6 +111,9 @@ impl<D: Device> Engine<D> {
             let data = data.take();
             self.reload.step = Step::Idle;
             self.take_reloaded(data.as_deref().unwrap_or_default());
+        }
+        if self.superblock.has_flash_log() {
+            self.step_sweep();
         }
         if matches!(self.reload.step, Step::Idle) && self.state.pending.evicted().blocks() > 0 {
             self.start_reload();
@@ -138,12 +146,16 @@ impl<D: Device> Engine<D> {
         let ((start, most), pending) = (self.dirty_bounds(), &self.state.pending);
         let window = IO_BYTES_MAX.min(most / 4);
         // A reload may take more memory than writers, which slows them down to the rate of write-back.
-        let is_due = (self.is_resting && pending.bytes() < start)
-            || (self.has_evicted_too_much() && pending.bytes() < most + window);
+        let is_due = if self.superblock.has_flash_log() {
+            self.has_sweep_failed()
+        } else {
+            (self.is_resting && pending.bytes() < start)
+                || (self.has_evicted_too_much() && pending.bytes() < most + window)
+        };
         if !is_due || self.failure.is_some() {
             return;
         }
-        if !self.is_resting {
+        if !self.is_resting && !self.superblock.has_flash_log() {
             self.evicts_from = self.counters.log_bytes + SUSTAINED_ROUNDS * self.superblock.log_bytes;
         }
         let Range { start: number, end } = pending.evicted().numbers();

@@ -28,6 +28,8 @@ mod eviction;
 mod fast_read;
 #[cfg(test)]
 pub(crate) mod fixture;
+#[cfg(test)]
+mod hard_disk_tests;
 pub(crate) mod log;
 pub(crate) mod open;
 mod query;
@@ -40,6 +42,7 @@ mod scrub;
 #[cfg(test)]
 mod split_tests;
 mod sums;
+mod sweep;
 mod throttle;
 mod torn;
 mod unstable;
@@ -112,6 +115,10 @@ enum Purpose {
     WriteBack(crate::state::pending::Run),
     FastRead(usize),
     Reload,
+    /// Reads the evicted block with this entry.
+    Sweep {
+        number: u64,
+    },
     CheckpointFlush,
     Read {
         read: u64,
@@ -148,6 +155,8 @@ pub struct Counters {
     pub flushes: u64,
     /// Bytes returned by reads.
     pub read_bytes: u64,
+    /// How often transactions have waited for a hard disk to catch up with its log on flash.
+    pub holds: u64,
 }
 
 /// A submitted transaction that is not sequenced yet.
@@ -201,6 +210,7 @@ pub struct Engine<D: Device> {
     reload: eviction::Reload,
     /// [`Counters::log_bytes`] from which blocks may be evicted again.
     evicts_from: u64,
+    sweep: sweep::Sweep,
     audit: audit::Audit,
     discards: Discards,
     may_discard: bool,
@@ -418,7 +428,7 @@ impl<D: Device> Engine<D> {
             self.queued_ios + self.state.pending.evicted().numbers().start,
             self.durable_seq,
             self.last_seq,
-            self.events.len() + self.queue.len() + self.backlog.len(),
+            self.events.len() + self.queue.len() + self.backlog.len() + self.sweep_progress(),
             self.checkpointing.step(),
         )
     }
@@ -471,6 +481,7 @@ impl<D: Device> Engine<D> {
                     due.iter().for_each(|due| self.state.pending.written(due.unit, due.seq));
                 }
             }
+            Purpose::Sweep { number } => self.sweep_read(number, result.ok().and(buf)),
             Purpose::Reload => self.reload_read(buf, result),
             Purpose::CheckpointFlush => {
                 if self.flushed(result) {

@@ -14,6 +14,7 @@ use crate::error::{Damage, StoreError};
 use crate::format::codec::{Malformed, Reader};
 use crate::format::features::Features;
 use crate::format::mutation::Mutation;
+use crate::format::record::HEADER_BYTES;
 use crate::format::superblock::{Reserved, SUPERBLOCK_BYTES, Superblock, log_lengths, second_places};
 use crate::format::values::Checkpoint;
 use crate::index::Index;
@@ -47,6 +48,8 @@ pub struct CreateOptions {
     pub index_bytes: Option<u64>,
     /// Whether to replace an existing store, whose content is lost.
     pub force: bool,
+    /// Whether log and index are on flash, and the data on a hard disk.
+    pub has_flash_log: bool,
 }
 
 /// Parameters for opening a store.
@@ -113,7 +116,10 @@ fn layout(device: &dyn BlockingDevice, options: &CreateOptions) -> Result<Superb
         return Err(too_small("the device is too small for a store", device_bytes, least));
     }
     Ok(Superblock {
-        features: Features::default(),
+        features: Features {
+            compat: if options.has_flash_log { Features::FLASH_LOG } else { 0 },
+            ..Features::default()
+        },
         store: options.store,
         cluster: options.cluster,
         osd: options.osd,
@@ -275,6 +281,7 @@ impl<D: Device> Engine<D> {
             writebacks: 0,
             dirty_bytes: crate::limits::DIRTY_BYTES_START,
             reload: Default::default(),
+            sweep: Default::default(),
             evicts_from: 0,
             audit: super::audit::Audit::at_open(),
             discards: Discards::default(),
@@ -297,6 +304,8 @@ impl<D: Device> Engine<D> {
             stops_at_refusal: options.stops_at_refusal,
             counters: Counters::default(),
         };
+        // The first checkpoint would wait minutes for a hard disk to take what was replayed.
+        engine.evict();
         if let Some(offset) = engine.log.damaged {
             engine.state.index().mirroring.count_repair("the log", offset);
             engine.request_checkpoint();
@@ -335,6 +344,11 @@ pub(crate) fn load(
             log = log.without_last();
             break;
         }
+        let (start, first_position) =
+            (body.as_ptr().addr(), offset - superblock.log_offset + HEADER_BYTES as u64);
+        let position_of = |payload: &Bytes| {
+            superblock.has_flash_log().then(|| first_position + (payload.as_ptr().addr() - start) as u64)
+        };
         let mut reader = Reader::new(body);
         for seq in header.seq..header.seq + u64::from(header.count) {
             let transaction =
@@ -343,10 +357,12 @@ pub(crate) fn load(
             if seq < next_seq {
                 continue;
             }
-            replay(&mut state, transaction, seq, log.damaged.is_some()).map_err(|misfit| match misfit {
-                None => damaged("it does not decode"),
-                Some(Misfit::Contradiction(why)) => damaged(why),
-                Some(Misfit::Store(error)) => error,
+            replay(&mut state, transaction, seq, log.damaged.is_some(), position_of).map_err(|misfit| {
+                match misfit {
+                    None => damaged("it does not decode"),
+                    Some(Misfit::Contradiction(why)) => damaged(why),
+                    Some(Misfit::Store(error)) => error,
+                }
             })?;
         }
         reader.end().map_err(|Malformed| damaged("it does not decode"))?;
@@ -365,11 +381,25 @@ pub(crate) fn take_transaction(reader: &mut Reader) -> Result<Bytes, Malformed> 
     reader.take(len)
 }
 
-fn replay(state: &mut State, transaction: Bytes, seq: u64, verifies: bool) -> Result<(), Option<Misfit>> {
+/// `position_of` tells where a payload is in the ring, if it may be evicted.
+fn replay(
+    state: &mut State,
+    transaction: Bytes,
+    seq: u64,
+    verifies: bool,
+    position_of: impl Fn(&Bytes) -> Option<u64>,
+) -> Result<(), Option<Misfit>> {
     let mut reader = Reader::new(transaction);
     while reader.left() > 0 {
         let mutation = Mutation::decode(&mut reader).map_err(|Malformed| None)?;
         state.apply(&mutation, seq).map_err(Some)?;
+        if let Mutation::Map { unit, payload: Some(payload), .. } = &mutation
+            && let Some(position) = position_of(payload)
+        {
+            for block in 0..payload.len() as u64 / BLOCK_BYTES {
+                state.pending.logged(unit + block, seq, (position + block * BLOCK_BYTES) as u32);
+            }
+        }
         if verifies {
             // Reads then go to the block's place, and fail their checksum unless it was written back.
             super::salvage::damaged_units(&mutation).into_iter().for_each(|unit| state.pending.free(unit));

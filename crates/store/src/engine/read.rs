@@ -232,14 +232,17 @@ impl<D: Device> Engine<D> {
                 self.finish_read(id, *active);
             }
             Ok(()) => {
-                for (piece, content) in active.pieces.iter().enumerate() {
-                    if let Piece::Device { slots, offset, .. } = content {
-                        active.outstanding += 1;
-                        self.queue_io(
-                            Purpose::Read { read: id, piece },
-                            self.read_sectors(*offset, slots.len() * BLOCK),
-                        );
-                    }
+                let on_device =
+                    active.pieces.iter().enumerate().filter_map(|(piece, content)| match content {
+                        Piece::Device { slots, offset, .. } => Some((*offset, slots.len() * BLOCK, piece)),
+                        _ => None,
+                    });
+                let mut reads: SmallVec<_, 4> = on_device.collect();
+                // A hard disk then reads a fragmented object in one pass.
+                reads.sort_unstable();
+                for (offset, len, piece) in reads {
+                    active.outstanding += 1;
+                    self.queue_io(Purpose::Read { read: id, piece }, self.read_sectors(offset, len));
                 }
                 if active.outstanding == 0 {
                     self.finish_read(id, *active);

@@ -7,19 +7,23 @@ use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX, WRITEBACK_DEPTH};
 use crate::state::pending::Run;
 
 const RUN_MAX: usize = WRITEBACK_BYTES_MAX / BLOCK_BYTES as usize;
+/// Write-backs in flight to a hard disk. A read may wait for all of them.
+const HARD_DISK_DEPTH: usize = 8;
 
 impl<D: Device> Engine<D> {
     /// Starts write-backs: those that the running checkpoint needs or, without a checkpoint, those above the
     /// limit of data that may stay in the log.
     pub(super) fn write_back(&mut self) {
         // Submit several together. Nobody waits for them, and each kernel call costs as much as its write.
-        if self.writebacks > WRITEBACK_DEPTH / 2 {
+        let has_flash_log = self.superblock.has_flash_log();
+        let depth = if has_flash_log { HARD_DISK_DEPTH } else { WRITEBACK_DEPTH };
+        if self.writebacks > depth / 2 {
             return;
         }
         let durable = if Canary::EarlyWriteBack.is_on() { u64::MAX } else { self.durable_seq };
         // Write in bursts, because a flush takes as long beside a few writes as beside many. The best
         // time is when there are no requests.
-        let bound = match (self.is_resting, self.is_writing_back) {
+        let bound = match (self.is_resting || has_flash_log, self.is_writing_back) {
             (true, _) => 0,
             (false, true) => self.dirty_bounds().0 / 2,
             (false, false) => self.dirty_bounds().0,
@@ -33,7 +37,7 @@ impl<D: Device> Engine<D> {
         };
         self.is_writing_back = self.state.pending.bytes() > bound + evictable;
         let is_in_background = self.is_writing_back || Canary::EarlyWriteBack.is_on();
-        while self.writebacks < WRITEBACK_DEPTH && self.failure.is_none() {
+        while self.writebacks < depth && self.failure.is_none() {
             let due = match self.next_for_checkpoint(durable) {
                 Some(due) => due,
                 None if is_in_background => self.state.pending.next_in_background(RUN_MAX, durable),

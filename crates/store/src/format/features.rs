@@ -15,6 +15,9 @@ pub struct Features {
 }
 
 impl Features {
+    /// The `compat` bit of a store that has its log and index on flash, and its data on a hard disk.
+    pub const FLASH_LOG: u64 = 1;
+
     /// The `incompat` bit of what stores have from level 2 on: families, moves, spans, and extensions of the index.
     pub const LEVEL_2: u64 = 1 << 2;
 
@@ -32,7 +35,7 @@ impl Features {
 
     /// The features that this version knows.
     pub const KNOWN: Features = Features {
-        compat: 0,
+        compat: Features::FLASH_LOG,
         ro_compat: 0,
         incompat: Features::LEVEL_2
             | Features::LEVEL_3

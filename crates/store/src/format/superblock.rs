@@ -88,6 +88,11 @@ impl Superblock {
         self.features.unknown_ro_compat().map_or(Ok(()), |bits| Err(StoreError::ReadOnlyFeatures(bits)))
     }
 
+    /// Whether the store has [`Features::FLASH_LOG`], and a level at which it can use that.
+    pub fn has_flash_log(&self) -> bool {
+        self.features.compat & Features::FLASH_LOG != 0 && self.features.incompat & Features::LEVEL_3 != 0
+    }
+
     /// Whether the store uses [`Features::LEVEL_2`].
     pub fn is_upgraded(&self) -> bool {
         self.features.incompat & Features::LEVEL_2 != 0

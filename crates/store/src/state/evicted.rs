@@ -50,6 +50,12 @@ impl Evicted {
         self.list.front().copied()
     }
 
+    /// The entry with this number, unless its block has been overwritten, freed or reloaded.
+    pub fn live(&self, number: u64) -> Option<Entry> {
+        let entry = self.list.get(number.checked_sub(self.first)? as usize)?;
+        (entry.position != Entry::TOMBSTONE).then_some(*entry)
+    }
+
     pub fn blocks(&self) -> usize {
         self.live.len()
     }

@@ -288,6 +288,14 @@ impl Pending {
         }
     }
 
+    /// As [`Self::reload`], for the one block with this entry.
+    pub fn reload_one(&mut self, number: u64, content: &[u8], durable: u64) {
+        debug_assert!(self.can_reload(durable));
+        if let Some(entry) = self.evicted.live(number).filter(|entry| crc32fast::hash(content) == entry.crc) {
+            self.insert(entry.unit, content, entry.crc, durable);
+        }
+    }
+
     pub fn forget_oldest_evicted(&mut self) -> Option<evicted::Entry> {
         self.evicted.oldest().inspect(|_| self.evicted.pop())
     }

@@ -7,6 +7,7 @@
 mod fault;
 mod image;
 mod medium;
+mod platter;
 mod rng;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 pub use fault::{Fault, FaultRule, OpKind};
 pub use image::Image;
 pub use medium::{Cut, Event, FlushOutcome, Medium, OpId, Payload, Recording, Walker};
+pub use platter::Platter;
 pub use rng::SplitMix64;
 
 use super::{AlignedBuf, BlockingDevice, Completion, Device, Geometry, Io, Wait, Waker};
@@ -42,6 +44,8 @@ pub struct SimOptions {
     pub shuffle: Option<u64>,
     /// Whether to keep the events for [`SimHandle::recording`]. This needs memory for everything written.
     pub record: bool,
+    /// Lets queued operations take the time of a hard disk, by [`SimHandle::advance_to`].
+    pub platter: Option<Platter>,
 }
 
 impl Default for SimOptions {
@@ -52,6 +56,7 @@ impl Default for SimOptions {
             queue_entries: QUEUE_ENTRIES,
             shuffle: None,
             record: false,
+            platter: None,
         }
     }
 }
@@ -108,6 +113,8 @@ struct State {
     blocking_reads: u64,
     next_id: OpId,
     wake: bool,
+    head: Option<platter::Head>,
+    now_us: u64,
 }
 
 struct Queued {
@@ -117,6 +124,7 @@ struct Queued {
     fault: Option<Fault>,
     /// Number of polls for which it is still held back.
     held: u32,
+    due_us: u64,
 }
 
 impl SimDevice {
@@ -140,6 +148,8 @@ impl SimDevice {
             },
             queue_entries: options.queue_entries,
             state: Mutex::new(State {
+                head: options.platter.map(|platter| platter::Head::new(platter, image.len_bytes())),
+                now_us: 0,
                 visible: image.clone(),
                 base: options.record.then(|| image.clone()),
                 medium: Medium::new(image, options.sector_bytes),
@@ -170,6 +180,17 @@ impl SimHandle {
     pub fn reopen(&self) -> SimDevice {
         let shared = Arc::clone(&self.shared);
         SimDevice { waker: Arc::new(SimWaker { shared: Arc::clone(&shared) }), shared }
+    }
+
+    /// Advances the device's clock. A poll that waits does so too.
+    pub fn advance_to(&self, now_us: u64) {
+        let mut state = self.shared.lock();
+        state.now_us = state.now_us.max(now_us);
+    }
+
+    /// The device's clock, in microseconds.
+    pub fn now_us(&self) -> u64 {
+        self.shared.lock().now_us
     }
 
     /// Adds a fault rule after the existing ones.
@@ -419,14 +440,18 @@ impl State {
             match &mut self.shuffle {
                 None => {
                     for queued in std::mem::take(&mut self.queue) {
-                        if queued.held == 0 { due.push(queued) } else { self.queue.push(queued) }
+                        if queued.held == 0 && queued.due_us <= self.now_us {
+                            due.push(queued)
+                        } else {
+                            self.queue.push(queued)
+                        }
                     }
                 }
                 Some(rng) => {
                     let take = rng.below(self.queue.len() as u64 + 1);
                     for _ in 0..take {
                         let at = rng.below(self.queue.len() as u64) as usize;
-                        if self.queue[at].held == 0 {
+                        if self.queue[at].held == 0 && self.queue[at].due_us <= self.now_us {
                             due.push(self.queue.swap_remove(at));
                         }
                     }
@@ -438,6 +463,8 @@ impl State {
             if !due.is_empty() || !at_least_one || self.queue.is_empty() {
                 return due;
             }
+            let ready = self.queue.iter().filter(|queued| queued.held == 0);
+            self.now_us = ready.map(|queued| queued.due_us).min().unwrap_or(0).max(self.now_us);
         }
     }
 }
@@ -460,7 +487,10 @@ impl Device for SimDevice {
         }
         let (id, fault) = state.begin(&io, self.shared.geometry.len_bytes);
         let held = if let Some(Fault::Slow(polls)) = fault { polls } else { 0 };
-        state.queue.push(Queued { tag, id, io, fault, held });
+        let (now_us, range) = (state.now_us, range_of(&io).map(|(offset, len, _)| (offset, len)));
+        let head = state.head.as_mut().filter(|_| !matches!(io, Io::Discard { .. }));
+        let due_us = head.map_or(0, |head| head.serve(range, now_us));
+        state.queue.push(Queued { tag, id, io, fault, held, due_us });
     }
 
     /// Returns at once when nothing is in flight and nobody else holds a waker, because nothing could end the
