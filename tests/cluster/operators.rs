@@ -81,7 +81,10 @@ impl Operator {
         let said = String::from_utf8_lossy(&output.stderr);
         match output.status.code() {
             Some(0) => Ok(serde_json::from_slice(&output.stdout).unwrap()),
-            Some(1) => Err(said.trim().trim_start_matches("cairn: ").to_owned()),
+            Some(1) => Err(serde_json::from_str::<Value>(&said).unwrap()["error"]["message"]
+                .as_str()
+                .unwrap()
+                .to_owned()),
             _ => panic!("{request:?}: {said}"),
         }
     }

@@ -204,6 +204,64 @@ fn an_imported_debian_boots_by_uefi_and_resolves_a_name() {
 
 #[test]
 #[ignore = "takes ten minutes"]
+fn a_client_of_the_guides_share_writes_on_after_a_power_cut() {
+    let guide = include_str!("../../docs/guide/shared-files.md").replace("192.0.2.", "10.99.0.");
+    let lines = |prompt| guide.lines().filter_map(move |line| line.trim().strip_prefix(prompt));
+    let site = Site::new(
+        "debian",
+        "cp -a root/ tree && echo 'ssh_genkeytypes: [ed25519]' >tree/etc/cloud/cloud.cfg.d/99_keys.cfg &&
+        mkfs.ext4 -q -d tree debian.qcow2 1G && rm -r tree",
+    );
+    let first = &site.hosts.all()[0];
+    std::fs::write(first.path("files.yaml"), guide.split("```").nth(1).unwrap().trim_start_matches("yaml\n"))
+        .unwrap();
+    // This Debian has no boot loader.
+    let boot = "--kernel root/boot/vmlinuz-* --initrd root/boot/initrd.img-* --memory 384MiB --cpus 1 --cpu x86-64-v2 \
+        --append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check norandmaps mitigations=off'";
+    for line in lines("n1# ") {
+        sh(first, &line.replace("vm create files", &format!("vm create files {boot}")));
+    }
+    sh(
+        first,
+        &format!(
+            "cairn vm create client --from debian.qcow2 {boot} --net bridge=br0 --ssh-key ../key.pub --ip {OTHER_ADDRESS}/24"
+        ),
+    );
+    let home = |vm: &str| {
+        let node = read(first, &format!("vm show {vm}"))["node"].clone();
+        site.hosts.all().iter().find(|host| node == host.name).unwrap()
+    };
+    let (lost, other) = (home("files"), home("client"));
+    assert_ne!(lost.name, other.name);
+    let client = |script: &str| site.try_ssh(other, OTHER_ADDRESS, script);
+    site.until("the share is mounted", || client(lines("client# ").next().unwrap()).is_ok());
+    let writer = "n=0; while n=$((n + 1)) && echo $n >&3 && sync /mnt/count; do echo $n >>/run/done; sleep 0.2; done; touch /run/failed";
+    client(&format!("(exec 3>/mnt/count; {writer}) >/dev/null 2>&1 &")).unwrap();
+    let written = || client("cat /run/done | wc -l").map_or(0, |count| count.parse::<usize>().unwrap());
+    site.until("the client writes", || written() > 50);
+    lost.cut_power();
+    let before = written();
+    site.until("it writes on", || written() > before + 20);
+    let lines = client("test ! -e /run/failed; dd if=/mnt/count iflag=direct bs=1M status=none").unwrap();
+    assert!(
+        lines.lines().map(|line| line.parse::<usize>().unwrap()).eq(1..=lines.lines().count())
+            && lines.lines().count() > before,
+        "{lines}"
+    );
+
+    sh(other, "cairn vm set files --probe tcp:2050");
+    site.until("a probe that fails is in health", || {
+        String::from_utf8_lossy(&other.run(&["health"]).stdout).contains("its probe tcp:2050 fails")
+    });
+    site.until("and in the history", || {
+        outages(other, "vm files").concat().contains("cannot connect to 10.99.0.20:2050")
+    });
+    sh(other, "cairn vm set files --probe tcp:2049");
+    site.until("it is up again", || read(other, "vm history files")["events"][0]["state"] == "up");
+}
+
+#[test]
+#[ignore = "takes ten minutes"]
 fn copies_of_a_guest_with_networkd_get_their_own_leases() {
     let site = Site::new(
         "ann",

@@ -7,7 +7,7 @@ step seeds 11 "the fixed seeds of ./test, twenty times as many; each scenario wi
 step cores 12 "Paxos, monitors, placement groups, OSDs, images, HA and signers, each alone, on fresh seeds"
 step store 11 "power cuts, histories and damaged images, on fresh seeds"
 step crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
-step profiles 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
+step profiles 20 "simulated clusters on fresh seeds: heavy, wide, images, full, growth and hard-disks"
 step coded 4 "simulated clusters whose erasure code changes, or whose power is cut 200 times, and that then lose disks"
 step paths 3 "simulated clusters with the fast path on, off and at random, on fresh seeds"
 step partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
@@ -48,6 +48,8 @@ step rbd-guests 3 "guests on the Ceph protocol: live migration, a disk that move
 part package "the package in Debian, and the networks of its machines"
 step lintian 1 "the Debian package, with lintian's checks of the man pages"
 step debian 1 "the package in an emulated Debian: udev, an OOM kill, needrestart, a firewall, VLANs, NFS, swapped disks"
+step hard-disks 1 "two delayed hard disks with their logs on one SSD in an emulated Debian: a reboot, and the loss of the SSD"
+step installer 2 "emulated machines install from the ISO: by BIOS with an answer file, and by UEFI with the keyboard"
 step servers 4 "Debian with ifupdown and with networkd: a bond, VLANs, a bridge, rollbacks; NFS, AppArmor; a rolling reboot"
 step bridges 1 "a bridge on the card that carries the cluster: a reboot, lost contact, a killed agent"
 
@@ -85,7 +87,7 @@ prepare() {
     targets) tests/run/fuzz --build ;;
     counts) cargo build --release --locked -p counts && prepare guest ;;
     profiles | coded | paths | partial | ageing) cargo build --profile long --locked -p sim ;;
-    guest | folding | ceph-tests | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
+    guest | folding | ceph-tests | openstack | rbd-guests | debian | hard-disks | installer) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
     thrasher) prepare guest && prepare cores ;;
     processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
     *) cargo test --no-run --quiet --workspace --all-features --locked ;;
@@ -144,7 +146,7 @@ run_round() {
       fresh "$seed" 1500 long -E '(package(cairn-crush) & test(oracle) - test(mapping_oracle)) + test(placement_keeps_its_promises)'
       fresh "$seed" 10000000 long -p cairn-crush mapping_oracle
       ;;
-    profiles:*) simulate "$(turn heavy wide images full growth)" ;;
+    profiles:*) simulate "$(turn heavy wide images full growth hard-disks)" ;;
     partial:*) simulate "$(turn partial partial-wide)" ;;
     paths:*) simulate "$(turn light images heavy)" --compare-paths ;;
     counts:1) benches/counts/run ;;
@@ -186,6 +188,8 @@ run_round() {
     operators:*) CAIRN_SEED=$seed CAIRN_STEPS=2000 long -E 'test(/^operators::what_was/)' ;;
     lintian:*) CAIRN_LINT_MANUAL=1 long -p cairn -E 'test(/^debian::/)' ;;
     debian:*) tests/run/debian ;;
+    hard-disks:*) tests/run/debian hard-disks ;;
+    installer:*) tests/run/installer "$(turn unattended by_hand)" ;;
     rolling:*) ignored 'test(/^upgrades::/) - test(::features::)' --no-capture ;;
     features:*) ignored 'test(/^upgrades::features::/)' --no-capture ;;
     processes:*)

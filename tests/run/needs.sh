@@ -35,6 +35,7 @@ programs_of() {
     browser) echo chromium:chromium ;;
     uefi-disks) echo mformat:mtools grub-mkstandalone:grub-common ;;
     installer) echo xorriso:xorriso ;;
+    iso) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap mksquashfs:squashfs-tools xorriso:xorriso mformat:mtools curl:curl ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     ansible) echo ansible-playbook:ansible-core openssl:openssl ;;
     managed) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
@@ -54,7 +55,8 @@ missing_packages() {
     type -P "${pair%%:*}" >/dev/null || echo "${pair##*:}"
   done | sort -u
   [ "$1" != guests ] || [ -e /usr/share/OVMF/OVMF_CODE_4M.fd ] || echo ovmf
-  [ "$1" != uefi-disks ] || [ -e /usr/lib/grub/x86_64-efi ] || echo grub-efi-amd64-bin
+  [[ $1 != uefi-disks && $1 != iso ]] || [ -e /usr/lib/grub/x86_64-efi ] || echo grub-efi-amd64-bin
+  [ "$1" != iso ] || [ -e /usr/lib/grub/i386-pc ] || echo grub-pc-bin
   [ "$1" != installer ] || [ -e /usr/lib/ISOLINUX/isolinux.bin ] || echo isolinux
   [ "$1" != installer ] || [ -e /usr/lib/syslinux/modules/bios/ldlinux.c32 ] || echo syslinux-common
   [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || [ -e "$own_qemu" ] || echo qemu-block-extra
@@ -224,8 +226,9 @@ make_server() {
 # emulator translates each library only once.
 make_cloud() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,cloud-init,qemu-guest-agent,openssh-server \
-    --include=sudo,ifupdown,iputils-ping,e2fsprogs --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' &&
+    --include=sudo,ifupdown,iputils-ping,e2fsprogs,nfs-kernel-server --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' &&
     make_virtio_initramfs &&
+    systemctl --quiet --root result disable nfs-server nfs-blkmap nfs-client.target rpcbind.service rpcbind.socket &&
     printf 'datasource_list: [ NoCloud ]\nlocale: false\n' >result/etc/cloud/cloud.cfg.d/99_nocloud.cfg &&
     printf 'DefaultTimeoutStartSec=20min\nDefaultDeviceTimeoutSec=20min\n' >>result/etc/systemd/system.conf &&
     echo kernel.randomize_va_space=0 >result/etc/sysctl.d/emulated.conf &&
@@ -298,7 +301,7 @@ provide() {
     package) [ -e "$debian/usr/sbin/sfdisk" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server/usr/bin/swtpm" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     managed) [ -e "$managed" ] || { is_root && fetch_from_apt "$managed" make_managed; } ;;
-    cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
+    cloud) [ -e "$cloud/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
     qemu-10) [ -e "$qemu_10" ] || { is_root && fetch_from_apt "$qemu_10" make_qemu_10; } ;;
     openstack) [ -e "$openstack" ] || { is_root && fetch_from_apt "$openstack" make_openstack; } ;;

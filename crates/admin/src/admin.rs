@@ -83,6 +83,10 @@ impl Admin {
         self
     }
 
+    pub(crate) fn options(&self) -> &ClientOptions {
+        &self.options
+    }
+
     fn new(session: Session, options: ClientOptions, asker: Asker) -> Admin {
         let (command, waits, unfinished, stop) = Default::default();
         Admin { session, asker, options, client: OnceCell::new(), command, waits, unfinished, stop }

@@ -173,6 +173,7 @@ mod tests {
             class: None,
             weight: Weight::ONE,
             same_disk: Vec::new(),
+            log_disk: None,
         };
         let machine = |(n, version): (u8, &&str)| (format!("n{n}").parse().unwrap(), (*version).to_owned());
         Listing {

@@ -36,6 +36,14 @@ pub async fn send_once(request: Request<Bytes>, len_max: usize) -> Result<Answer
     read(execute(convert(request)?).await?, len_max).await
 }
 
+/// Gets a URL without a proxy, and fails for a status of 400 or more. The caller limits the time.
+pub async fn probe(url: &str) -> Result<(), String> {
+    let client =
+        Client::builder().tls_backend_preconfigured(tls::config(false)?).redirect(Policy::none()).no_proxy();
+    let status = client.build().map_err(explain)?.get(url).send().await.map_err(explain)?.status();
+    if status.as_u16() < 400 { Ok(()) } else { Err(format!("the server answered {status}")) }
+}
+
 fn convert(request: Request<Bytes>) -> Result<reqwest::Request, String> {
     let (parts, body) = request.into_parts();
     let mut request = reqwest::Request::new(parts.method, parse(&parts.uri.to_string())?);

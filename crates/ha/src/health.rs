@@ -113,6 +113,10 @@ fn check_vm(name: &VmName, vm: &Vm, now: Timestamp, add: &mut impl FnMut(HealthC
         let step = format!("{NETWORK_STEP}; `cairn vm migrate {name}` moves the VM away");
         add(HealthCode::VmNetwork, format!("VM {name} on {node}: {fault}"), step);
     }
+    if let Some(fault) = status.service.as_ref().filter(|_| status.halt.is_none()) {
+        let step = format!("look at the service in the guest, as with `cairn vm console {name}`");
+        add(HealthCode::VmService, format!("VM {name} on {node}: {fault}"), step);
+    }
     if status.is_emulated {
         let step = format!(
             "enable virtualization in the firmware of {node} and check /dev/kvm, then restart the VM"

@@ -81,6 +81,9 @@ pub struct Status {
     pub is_emulated: bool,
     /// Why its process failed.
     pub error: Option<Note>,
+    /// Why the probe of its service fails.
+    #[serde(default, with = "cairn_types::Since::<4>")]
+    pub service: Option<Note>,
 }
 
 /// Why a guest that was started does not run.

@@ -76,6 +76,7 @@ pub async fn adopt(
     opener: &Opener,
 ) -> anyhow::Result<OsdId> {
     let device = &device.canonicalize().with_context(|| format!("cannot find {}", device.display()))?;
+    let device = &super::flash_log::store_of(device)?;
     let (map, own) = (session.mon.osd_map().await?, Machine::of(layout)?.name);
     let other_machine = |osd| machine_of(&map, osd).filter(|name| Some(name.as_str()) != own.as_deref());
     if let Some(osd) = stores(layout)?.get(device).and_then(EntityName::osd_id)

@@ -139,7 +139,7 @@ pub fn refuse_content(medium: &FileMedium, path: &Path, option: &str) -> anyhow:
 }
 
 /// Only a block device is claimed by what its signatures name.
-fn is_block_device(path: &Path) -> bool {
+pub(crate) fn is_block_device(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.file_type().is_block_device())
 }
 

@@ -5,9 +5,10 @@ use crate::locate::Owner;
 use cairn_conf::{DaemonConf, Layout};
 use cairn_mon_api::{Content, DISK_OSDS_MAX, Disk, REPORT_TEXT_LEN_MAX};
 use cairn_node::disks::disk_of;
+use cairn_node::disks::log_volume::Volume;
 use cairn_store::format::superblock::Superblock;
 use cairn_store::limits::BLOCK_BYTES;
-use cairn_types::EntityName;
+use cairn_types::{EntityName, OsdId};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
@@ -48,19 +49,34 @@ impl Disks {
             (self.osds, self.seen) = (osds, BTreeMap::new());
         }
         let mut disks = cairn_node::disks::disks()?;
+        // An OSD with its log on flash is listed on its hard disk.
+        let (mut places, mut logs) = (Stores::new(), BTreeMap::<PathBuf, Vec<OsdId>>::new());
+        for (device, name) in self.osds.iter().take(DISK_OSDS_MAX) {
+            let members = Volume::at(device).and_then(|volume| volume.members());
+            if let Some(flash) = members.as_ref().and_then(|(log, _)| disk_of(log)) {
+                logs.entry(flash).or_default().extend(name.osd_id());
+            }
+            places.insert(members.map_or(device.clone(), |(_, disk)| disk), name.clone());
+        }
         let on_partition = |(partition, osd): (&PathBuf, &EntityName)| {
             Some((disk_of(partition)?, format!("{} has {osd}", partition.display())))
         };
-        let mut users: BTreeMap<PathBuf, String> = self.osds.iter().filter_map(on_partition).collect();
-        users.extend(self.osds.iter().map(|(device, osd)| (device.clone(), osd.to_string())));
+        let mut users: BTreeMap<PathBuf, String> = places.iter().filter_map(on_partition).collect();
+        users.extend(places.iter().map(|(device, osd)| (device.clone(), osd.to_string())));
         for disk in &mut disks {
-            if let Some(user) = users.remove(Path::new(&disk.path)) {
+            disk.logs = logs.remove(Path::new(&disk.path)).unwrap_or_default();
+            disk.logs.sort();
+            if !disk.logs.is_empty() {
+                let osds: Vec<_> = disk.logs.iter().map(OsdId::to_string).collect();
+                let text = format!("log of {}", osds.join(", "));
+                disk.content = Content::InUse(text[..text.len().min(REPORT_TEXT_LEN_MAX)].to_owned());
+            } else if let Some(user) = users.remove(Path::new(&disk.path)) {
                 disk.content = Content::InUse(user);
             } else if disk.content == Content::Empty {
                 disk.content = self.read(disk);
             }
         }
-        for (device, name) in self.osds.iter().take(DISK_OSDS_MAX) {
+        for (device, name) in &places {
             let whole = disk_of(device).unwrap_or_else(|| device.clone());
             let path = device.to_str().filter(|path| path.len() <= REPORT_TEXT_LEN_MAX);
             if let Some(disk) = disks.iter_mut().find(|disk| Path::new(&disk.path) == whole) {

@@ -11,6 +11,7 @@ pub mod encrypt;
 pub mod erase;
 pub mod exported;
 pub mod fitting;
+pub mod flash_log;
 pub mod genesis;
 pub mod locate;
 pub mod machine;
@@ -26,6 +27,7 @@ pub mod shared_disk;
 pub mod store;
 pub mod unlock;
 
+use anyhow::bail;
 use cairn_conf::Layout;
 use cairn_node::systemd;
 use cairn_types::{EntityName, ShellWord};

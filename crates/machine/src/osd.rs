@@ -333,6 +333,9 @@ pub async fn remove(session: &Session, layout: &Layout, osd: OsdId) -> anyhow::R
         // The disk may be dead, which is why the OSD was destroyed.
         tracing::warn!(%osd, "the store stays on its disk: {error:#}");
     }
+    if !exists && let Err(error) = super::flash_log::release(layout, &path) {
+        tracing::warn!(%osd, "its volume stays: {error:#}");
+    }
     std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     Ok(cairn_node::release(layout, &name)?)
 }

@@ -86,6 +86,7 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::BackupMissing,
         HealthCode::ImageMissing,
         HealthCode::VmEmulated,
+        HealthCode::VmService,
     ];
     let is_lasting = |(code, check): (&HealthCode, &HealthCheck)| {
         check.severity == Severity::Warning && LASTING.contains(code)

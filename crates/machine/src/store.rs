@@ -108,6 +108,7 @@ pub async fn make(
         _ => {}
     }
     let file_bytes = wanted.former.map_or(own.store_bytes, |former| former.len_bytes);
+    let flash_index = disk.and_then(|disk| super::flash_log::index_bytes(&disk.path, disk.len_bytes));
     let new = NewOsd {
         identity: admin.load_identity()?,
         monitors: admin.monitors,
@@ -115,7 +116,8 @@ pub async fn make(
         len_bytes: disk.is_none().then_some(file_bytes),
         options: CreateOptions {
             force: disk.is_some_and(|disk| disk.is_wiped),
-            index_bytes: index_bytes(disk.map_or(file_bytes, |disk| disk.len_bytes)),
+            index_bytes: flash_index.or(index_bytes(disk.map_or(file_bytes, |disk| disk.len_bytes))),
+            has_flash_log: flash_index.is_some(),
             ..CreateOptions::default()
         },
         id: Some(osd),

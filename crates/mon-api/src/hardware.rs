@@ -6,11 +6,13 @@
 mod changes;
 mod labels;
 mod needs;
+mod probe;
 mod slots;
 
 pub use changes::Change;
 pub use labels::{NOTES_LEN_MAX, TAG_LEN_MAX, TAGS_MAX, parse_tag};
 pub use needs::{ARCH_CAPABILITIES, CPU_EXTRAS, Need};
+pub use probe::Probe;
 pub use slots::Bus;
 
 use crate::VmPatch;
@@ -152,6 +154,9 @@ pub struct Hardware {
     /// The flags that its owner has removed from its processors.
     #[serde(default, with = "Since::<4>")]
     pub cpu_flags_off: BTreeSet<String>,
+    /// What shows that its service works.
+    #[serde(default, with = "Since::<4>")]
+    pub probe: Option<Probe>,
 }
 
 /// Why a VM must not start.
@@ -262,6 +267,7 @@ impl Hardware {
             generation_id: None,
             cpu_extras: BTreeSet::new(),
             cpu_flags_off: BTreeSet::new(),
+            probe: None,
             tags: BTreeSet::new(),
             notes: String::new(),
             startup: Startup::default(),
@@ -459,7 +465,7 @@ impl VmPatch {
             cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
             has_4k_blocks, has_vhost_net, has_guest_agent, has_watchdog, hold, is_container, has_hotplug,
             os, has_secure_boot, tpm, empty_drives, guest, cloud_init, unbooted_at, generation_id, cpu_extras, tags,
-            notes, startup, firewall, cpu_flags_off
+            notes, startup, firewall, cpu_flags_off, probe
         } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except {

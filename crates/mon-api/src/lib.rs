@@ -74,8 +74,8 @@ pub use smart::Smart;
 pub use status::{MgrStatus, MonStatus, OsdStatus, PgStatus, PoolStatus, Status, Usage};
 pub use stop::{LeaseCommand, StopCheck, StopLease, StopRisk};
 pub use tasks::{
-    BLINK_MAX_S, Blink, NewDisk, Outcome, Output, Progress, SharedDisk, TASK_TEXT_LEN_MAX, Task, TaskCommand,
-    TaskId, TaskMap, TaskState, VmAction, Work,
+    BLINK_MAX_S, Blink, LogDisk, LoggedDisk, NewDisk, Outcome, Output, Progress, SharedDisk,
+    TASK_TEXT_LEN_MAX, Task, TaskCommand, TaskId, TaskMap, TaskState, VmAction, Work,
 };
 pub use versions::{Process, Versions};
 pub use vms::{

@@ -95,6 +95,9 @@ pub struct Disk {
     /// Its health, if it is in use and tells that.
     #[serde(default, with = "Since::<3>")]
     pub smart: Option<crate::Smart>,
+    /// The OSDs of other disks that have their log and index on it.
+    #[serde(default, with = "Since::<4>")]
+    pub logs: Vec<OsdId>,
 }
 
 impl Disk {
@@ -139,6 +142,7 @@ impl NodeReport {
             && self.system_disk.iter().all(|space| fits(&space.path))
             && self.load.as_ref().is_none_or(crate::load::Load::is_valid)
             && devices().count() <= DISK_OSDS_MAX
+            && self.disks.iter().map(|disk| disk.logs.len()).sum::<usize>() <= DISK_OSDS_MAX
             && devices().all(fits)
             && self.unreachable.len() <= UNREACHABLE_MAX
             && self.disks.len() <= DISKS_MAX

@@ -234,4 +234,7 @@ pub struct TreeNode {
     /// The other OSDs on the disk of an OSD.
     #[serde(default, with = "Since::<3>")]
     pub same_disk: Vec<OsdId>,
+    /// Serial number or path of the flash disk with the log of an OSD, and the other OSDs that have theirs there.
+    #[serde(default, with = "Since::<4>")]
+    pub log_disk: Option<(String, Vec<OsdId>)>,
 }

@@ -231,6 +231,9 @@ pub enum LeaderCommand {
     /// The same, with the sizes that let it reserve room.
     #[serde(with = "VariantSince::<4>")]
     PlanShards(cairn_types::ShardLoads),
+    /// Records the flash disk that has the log of an OSD.
+    #[serde(with = "VariantSince::<4>")]
+    OsdLogDisk((OsdId, Option<String>)),
 }
 
 /// The result of an accepted request.

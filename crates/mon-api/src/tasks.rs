@@ -165,6 +165,38 @@ pub enum NewDisk {
     /// Partitions of a disk.
     #[serde(with = "VariantSince::<3>")]
     Shared(SharedDisk),
+    /// A hard disk, with log and index on flash.
+    #[serde(with = "VariantSince::<4>")]
+    Logged(Box<LoggedDisk>),
+}
+
+/// A hard disk whose OSD has its log and index on another disk.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LoggedDisk {
+    /// As in [`NewDisk::Device`].
+    pub path: String,
+    /// As in [`NewDisk::Device`].
+    pub serial: Option<String>,
+    /// Whether to lose what is on the hard disk, and on a flash disk without logs that is named by its serial number.
+    pub wipe: bool,
+    /// The other disk.
+    pub log: LogDisk,
+}
+
+/// A flash disk for logs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LogDisk {
+    /// As in [`NewDisk::Device`].
+    pub path: String,
+    /// As in [`NewDisk::Device`].
+    pub serial: Option<String>,
+    /// The part of it that the OSD gets. Default: a fair share.
+    pub size_bytes: Option<u64>,
+}
+
+impl LoggedDisk {
+    /// The level that has such disks.
+    pub const LEVEL: Level = Level(4);
 }
 
 /// A disk that is divided equally among OSDs.
@@ -197,6 +229,10 @@ impl NewDisk {
                     && (2..=SharedDisk::COUNT_MAX).contains(&disk.count)
             }
             NewDisk::Device { path, serial, .. } => is_disk(path, serial.as_deref()),
+            NewDisk::Logged(disk) => {
+                is_disk(&disk.path, disk.serial.as_deref())
+                    && is_disk(&disk.log.path, disk.log.serial.as_deref())
+            }
         }
     }
 
@@ -204,6 +240,14 @@ impl NewDisk {
     pub fn options(&self) -> String {
         match self {
             NewDisk::File { size_bytes } => format!(" --size {size_bytes}"),
+            NewDisk::Logged(disk) => {
+                let LoggedDisk { path, serial, wipe, log } = LoggedDisk::clone(disk);
+                let mut options = NewDisk::Device { path, serial, wipe }.options();
+                options += &format!(" --log-device {}", ShellWord(&log.path));
+                options.extend(log.serial.map(|serial| format!(" --log-serial {}", ShellWord(&serial))));
+                options.extend(log.size_bytes.map(|size| format!(" --log-size {size}")));
+                options
+            }
             NewDisk::Device { path, serial, wipe }
             | NewDisk::Shared(SharedDisk { path, serial, wipe, .. }) => {
                 let mut options = format!(" --device {}", ShellWord(path));
@@ -338,6 +382,7 @@ impl fmt::Display for Work {
                 match disk {
                     NewDisk::File { .. } => f.write_str("a new file"),
                     NewDisk::Device { path, .. } => f.write_str(path),
+                    NewDisk::Logged(disk) => write!(f, "{} with its log on {}", disk.path, disk.log.path),
                     NewDisk::Shared(SharedDisk { path, only: Some(number), .. }) => {
                         write!(f, "partition {number} of {path}")
                     }

@@ -206,6 +206,8 @@ codes! {
     OsdReadErrors = "OSD_READ_ERRORS",
     /// Writes wait for space or are refused, although no OSD counts as full.
     WritesLackSpace = "WRITES_LACK_SPACE",
+    /// A VM runs, but the probe of its service fails.
+    VmService = "VM_SERVICE",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

@@ -8,6 +8,7 @@ mod changes;
 mod firewall;
 mod inside;
 mod moves;
+mod probe;
 mod status;
 
 use crate::control::{Action, Host, Request};
@@ -87,6 +88,8 @@ enum Input {
     Fence(Result<(), String>),
     /// The firewall is up to date, or why it is not.
     Firewall(Result<(), String>),
+    /// Why the probe of its service fails, if it does.
+    Service(Option<Note>),
     /// Why the guest, or its migration, is about to end.
     Error(String),
     /// Why the guest cannot be sent.
@@ -316,6 +319,10 @@ impl Driver {
                 let why = fenced.err().map(|why| format!("its network fence is missing: {why}"));
                 self.observed.unfenced = why.inspect(|why| tracing::error!("{why}")).map(Note::from);
                 Some(Event::Fence { is_intact: self.observed.unfenced.is_none() })
+            }
+            Input::Service(fault) => {
+                self.observed.service = fault;
+                None
             }
             Input::Firewall(updated) => {
                 self.observed.stale_firewall = updated.err().map(Note::from);

@@ -25,7 +25,7 @@ pub struct Start {
     /// The start of the machine, as its kernel names it. Directories of earlier ones mean nothing.
     pub boot: String,
     /// The model `host` lacks the flag `arch-capabilities`. A cold start decides that, and a migration keeps it.
-    #[serde(default)]
+    #[serde(default, with = "cairn_types::Since::<4>")]
     pub hides_arch_capabilities: bool,
 }
 

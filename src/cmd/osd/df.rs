@@ -100,6 +100,7 @@ mod tests {
             serial: None,
             smart: None,
             is_rotational: false,
+            logs: Vec::new(),
             content: Content::InUse(String::new()),
             osds: vec![(OsdId(osd), device.to_owned())],
         };

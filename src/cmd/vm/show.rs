@@ -132,6 +132,9 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     rows.extend(
         listed.start_order.map(|order| ("start order", format!("{order}, then {} s", listed.start_delay_s))),
     );
+    let outcome =
+        detail.listed.vm.service_fault.as_ref().map(|fault| format!("; {fault}")).unwrap_or_default();
+    rows.extend(detail.probe.as_ref().map(|probe| ("probe", format!("{probe}{outcome}"))));
     rows.extend(detail.notes.lines().map(|line| ("notes", line.to_owned())));
     rows.extend(now.kernel.clone().map(|kernel| ("kernel", kernel)));
     rows.extend([

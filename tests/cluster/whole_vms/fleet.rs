@@ -13,6 +13,10 @@ fn machines_are_checked_and_tagged_vms_start_in_order_and_move() {
     let checked = json(host, "node check")["nodes"].take();
     assert_eq!(column(&checked, "accelerator"), ["tcg"; 3]);
     assert_eq!(column(&checked, "migrated_to"), [1, 2, 0].map(|index| hosts.all()[index].name.clone()));
+    for node in checked.as_array().unwrap() {
+        assert!(node["problem"].is_null() && node["disks"][0]["flush_us"].as_u64() > Some(0), "{node}");
+        assert!(node["link"]["mbit_per_s"].as_u64() > Some(0) && node["link"]["mtu"] == 1500, "{node}");
+    }
     assert_eq!(column(&json(host, "image ls vms"), "name"), [""; 0]);
 
     let create = "cairn vm create --disk 4MiB --memory 64MiB --cpus 1 --net none --no-start";

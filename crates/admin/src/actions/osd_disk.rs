@@ -9,8 +9,8 @@ use crate::{Refused, job, task};
 use cairn_conf::Layout;
 use cairn_machine::DEFAULT_DIR;
 use cairn_machine::osd::{NewOsd, create};
-use cairn_machine::{fitting, shared_disk};
-use cairn_mon_api::{NewDisk, Output, SharedDisk, Work};
+use cairn_machine::{fitting, flash_log, shared_disk};
+use cairn_mon_api::{LogDisk, LoggedDisk, NewDisk, Output, SharedDisk, TreeNode, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
 use std::collections::BTreeSet;
@@ -53,6 +53,34 @@ async fn check_is_disk(admin: &Admin, node: &HostName, device: Option<&String>) 
     }
 }
 
+/// Where a hard disk's OSD has its log and index.
+#[derive(clap::Args)]
+struct LogArgs {
+    /// Flash disk for its log and index, which several OSDs can share; `none` for a replacement without one
+    #[arg(long, value_name = "PATH", requires = "device")]
+    log_device: Option<String>,
+    /// Serial number that the flash disk must have; with --wipe, one that has no logs yet is erased
+    #[arg(long, value_name = "SERIAL", requires = "log_device")]
+    log_serial: Option<String>,
+    /// Its part of the flash disk [default: a share for each empty hard disk, at most 1/32 of the hard disk and 1 GiB]
+    #[arg(long, value_name = "SIZE", requires = "log_device", value_parser = text::parse_large_size)]
+    log_size: Option<u64>,
+}
+
+impl LogArgs {
+    fn disk(&self) -> Option<LogDisk> {
+        let path = self.log_device.clone().filter(|path| path != "none")?;
+        Some(LogDisk { path, serial: self.log_serial.clone(), size_bytes: self.log_size })
+    }
+}
+
+async fn logged(admin: &Admin, disk: LoggedDisk) -> anyhow::Result<Box<LoggedDisk>> {
+    if admin.mon().osd_map().await?.levels.cluster < LoggedDisk::LEVEL {
+        bail!("a log device needs the cluster's newest level: run `cairn upgrade finish` first");
+    }
+    Ok(Box::new(disk))
+}
+
 /// Create an OSD, and start it
 ///
 /// With --id it replaces a destroyed OSD, and is backfilled with that OSD's data.
@@ -76,9 +104,11 @@ pub struct Create {
     /// Serial number that the disk must have, as `cairn node disks` shows it
     #[arg(long, requires = "device")]
     serial: Option<String>,
+    #[command(flatten)]
+    log: LogArgs,
     /// Partition the disk for this many OSDs; one OSD uses one processor, too little for a fast NVMe disk [default: by the
     /// measured rate of the disk, and the processors and memory of its machine]
-    #[arg(long, value_name = "N", conflicts_with_all = ["id", "size"], value_parser = clap::value_parser!(u8).range(1..=i64::from(SharedDisk::COUNT_MAX)))]
+    #[arg(long, value_name = "N", conflicts_with_all = ["id", "size", "log_device"], value_parser = clap::value_parser!(u8).range(1..=i64::from(SharedDisk::COUNT_MAX)))]
     pub osds_per_device: Option<u8>,
     /// CRUSH host [default: this machine; with `cairn up` n1 for osd.0, and so on]
     #[arg(long, value_name = "NAME")]
@@ -112,7 +142,14 @@ impl Action for Create {
             (Some(2..), None) => return Err(invalid("--osds-per-device needs a disk: add --device")),
             _ => None,
         };
-        let fits_count = self.device.is_some() && self.osds_per_device.is_none() && id.is_none();
+        let logged = match self.device.clone().zip(self.log.disk()) {
+            Some((path, log)) => {
+                Some(logged(admin, LoggedDisk { path, serial: self.serial.clone(), wipe, log }).await?)
+            }
+            None => None,
+        };
+        let fits_count =
+            self.device.is_some() && logged.is_none() && self.osds_per_device.is_none() && id.is_none();
         let made = async |osd: OsdId, note: Option<String>| {
             cairn_machine::bring_up::wait_until_serving(&admin.session, osd).await?;
             let text = match (&shared, &note) {
@@ -143,6 +180,10 @@ impl Action for Create {
             };
             let (osd, note) = match &shared {
                 Some(disk) => (shared_disk::create(&admin.session, &layout, disk, new).await?, None),
+                None if let Some(disk) = &logged => {
+                    let like = NewOsd { serial: None, ..new };
+                    (flash_log::create(&admin.session, &layout, disk, like).await?, None)
+                }
                 None if fits_count => fitting::create(&admin.session, &layout, new).await?,
                 None => (create(&admin.session, &layout, &new).await?, None),
             };
@@ -154,6 +195,7 @@ impl Action for Create {
             );
         }
         check_is_disk(admin, node, self.device.as_ref()).await?;
+        check_is_disk(admin, node, logged.as_ref().map(|disk| &disk.log.path)).await?;
         let disk = match (&self.device, size) {
             (Some(path), _) if path.starts_with('/') => {
                 NewDisk::Device { path: path.clone(), serial: self.serial.clone(), wipe }
@@ -170,7 +212,7 @@ impl Action for Create {
                 )));
             }
         };
-        let disk = shared.clone().map_or(disk, NewDisk::Shared);
+        let disk = shared.clone().map(NewDisk::Shared).or(logged.map(NewDisk::Logged)).unwrap_or(disk);
         let fits_count = fits_count && admin.mon().osd_map().await?.levels.cluster >= Work::FITTING_LEVEL;
         let task =
             begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone(), is_plain, fits_count })
@@ -211,6 +253,8 @@ pub struct Replace {
     /// Serial number that the new disk must have, as `cairn node disks` shows it
     #[arg(long, requires = "device")]
     serial: Option<String>,
+    #[command(flatten)]
+    log: LogArgs,
     /// Use a new file of this size instead of a disk
     #[arg(long, value_parser = text::parse_large_size, conflicts_with = "device")]
     size: Option<u64>,
@@ -220,6 +264,24 @@ pub struct Replace {
 }
 
 impl Replace {
+    /// The flash disk for the new log: the one that is named, or else the one that has the old log.
+    async fn log_disk(&self, admin: &Admin, tree: &[TreeNode]) -> anyhow::Result<Option<LogDisk>> {
+        let former = tree.iter().find(|node| node.id == self.osd.0).and_then(|node| node.log_disk.as_ref());
+        let Some((former, _)) = former.filter(|_| self.log.log_device.is_none()) else {
+            return Ok(self.log.disk());
+        };
+        let machine =
+            machines(admin.mon()).await?.into_iter().find(|(machine, _)| machine.osds.contains(&self.osd));
+        let reports = admin.mon().node_reports().await?;
+        let own = reports
+            .iter()
+            .filter(|it| machine.as_ref().is_some_and(|(machine, _)| machine.name == it.name.as_str()));
+        let mut disks = own.flat_map(|it| &it.report).flat_map(|report| &report.disks);
+        let disk = disks.find(|disk| disk.serial.as_ref() == Some(former) || disk.path == *former);
+        let disk = disk.with_context(|| format!("{} had its log on the disk {former}, which is gone: name another with --log-device, or --log-device none", self.osd))?;
+        Ok(Some(LogDisk { path: disk.path.clone(), serial: None, size_bytes: None }))
+    }
+
     /// All named OSDs, in an order that a repeated command finds again. Fails if they cannot share the new disk.
     async fn osds(&self, admin: &Admin) -> anyhow::Result<Vec<OsdId>> {
         let osds: BTreeSet<OsdId> = self.with.iter().copied().chain([self.osd]).collect();
@@ -241,13 +303,22 @@ impl Action for Replace {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Replace { osd, wipe, size, .. } = *self;
+        let tree = admin.mon().osd_tree().await?;
         let disk = match &self.device {
+            Some(path) if let Some(log) = self.log_disk(admin, &tree).await? => {
+                if !self.with.is_empty() {
+                    return Err(invalid(
+                        "each OSD with a log device has a hard disk of its own: replace them one by one",
+                    ));
+                }
+                let disk = LoggedDisk { path: path.clone(), serial: self.serial.clone(), wipe, log };
+                Some(NewDisk::Logged(logged(admin, disk).await?))
+            }
             Some(path) => Some(NewDisk::Device { path: path.clone(), serial: self.serial.clone(), wipe }),
             None => size.map(|size_bytes| NewDisk::File { size_bytes }),
         };
         let filled = disk.is_some();
         let osds = self.osds(admin).await?;
-        let tree = admin.mon().osd_tree().await?;
         let neighbours =
             tree.iter().filter(|node| osds.contains(&OsdId(node.id))).flat_map(|node| &node.same_disk);
         let staying: BTreeSet<OsdId> = neighbours.copied().filter(|other| !osds.contains(other)).collect();

@@ -48,7 +48,7 @@ pub(super) async fn set(
     let disk = |osd: OsdId| {
         tree.iter()
             .filter(|node| node.id == osd.0)
-            .flat_map(|node| &node.same_disk)
+            .flat_map(|node| node.same_disk.iter().chain(node.log_disk.iter().flat_map(|(_, others)| others)))
             .fold(osd, |first, other| first.min(*other))
     };
     let (layout, word) = (Layout::of(&map)?, ShellWord(name));

@@ -26,6 +26,8 @@ pub struct Disk {
     pub content: Option<String>,
     /// Its health, if it is in use and tells that.
     pub smart: Option<DiskHealth>,
+    /// The OSDs of other disks that have their log and index on it.
+    pub logs: Vec<i32>,
 }
 
 /// SMART data of a disk. Each value is missing if the disk does not tell it.
@@ -73,6 +75,7 @@ impl Disk {
             rotational: disk.is_rotational,
             state,
             content,
+            logs: disk.logs.iter().map(|osd| osd.0).collect(),
             smart: disk.smart.map(DiskHealth::from),
         }
     }

@@ -63,6 +63,8 @@ pub struct VmDetail {
     pub listed: ListedVm,
     /// Text of its owner.
     pub notes: String,
+    /// The test of its service, such as `http:80/health`.
+    pub probe: Option<String>,
     /// Its source filter and its rules.
     pub firewall: VmFirewall,
     /// Its last start or interruption.
@@ -235,6 +237,7 @@ impl VmDetail {
     pub fn new(name: &VmName, whole: &WholeVm, map: &OsdMap) -> VmDetail {
         let (running, timeline) = (whole.running.as_ref(), whole.vm.placement.describe_timeline());
         VmDetail {
+            probe: whole.hardware.probe.as_ref().map(ToString::to_string),
             notes: whole.hardware.notes.clone(),
             firewall: VmFirewall::new(whole),
             listed: ListedVm::new(name, &whole.vm, Some(&VmOutline::new(name, &whole.hardware, running))),

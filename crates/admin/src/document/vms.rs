@@ -22,6 +22,8 @@ pub struct Vm {
     pub error: Option<String>,
     /// What is wrong with its network.
     pub network_fault: Option<String>,
+    /// Why the probe of its service fails.
+    pub service_fault: Option<String>,
     /// Whether it is emulated because its machine lacks KVM.
     pub emulated: bool,
     /// The machine that it occupies.
@@ -144,6 +146,7 @@ impl Vm {
             condition: vm.condition().to_owned(),
             error: placement.cause().map(ToString::to_string),
             network_fault: placement.status.network.as_ref().map(ToString::to_string),
+            service_fault: placement.status.service.as_ref().map(ToString::to_string),
             emulated: placement.status.is_emulated,
             node: placement.occupies().cloned(),
             since_ms: placement.since,

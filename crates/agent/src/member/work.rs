@@ -55,6 +55,12 @@ impl Machine {
                         let like = NewOsd { id, class, host, is_plain, ..NewOsd::default() };
                         return shared_disk::create(session, layout, &disk, like).await.map(Output::Osd);
                     }
+                    NewDisk::Logged(disk) => {
+                        let like = NewOsd { id, class, host, is_plain, ..NewOsd::default() };
+                        return cairn_machine::flash_log::create(session, layout, &disk, like)
+                            .await
+                            .map(Output::Osd);
+                    }
                     NewDisk::File { size_bytes } => {
                         NewOsd { size_bytes: Some(size_bytes), ..NewOsd::default() }
                     }

@@ -32,6 +32,8 @@ struct CreateOsd {
     /// Whether to lose what is on the disk.
     #[serde(default)]
     wipe: bool,
+    /// Path of a flash disk for its log and index.
+    log_device: Option<String>,
 }
 
 /// Work that a machine has been given.
@@ -46,9 +48,10 @@ pub struct Begun {
 async fn create(
     State(cluster): State<Cluster>,
     caller: Identity,
-    Json(CreateOsd { node, device, serial, wipe }): Json<CreateOsd>,
+    Json(CreateOsd { node, device, serial, wipe, log_device }): Json<CreateOsd>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
-    let fields = json!({"node": node, "device": device, "serial": serial, "wipe": wipe});
+    let fields =
+        json!({"node": node, "device": device, "serial": serial, "wipe": wipe, "log_device": log_device});
     begun(cluster.act::<osd_disk::Create>(&caller, fields).await?.task)
 }
 
@@ -66,6 +69,8 @@ struct ReplaceOsd {
     /// Whether to give up a working OSD whose data has no other place.
     #[serde(default)]
     allow_degraded: bool,
+    /// Path of a flash disk for its log and index, or `none`. By default, the one that has them now.
+    log_device: Option<String>,
 }
 
 /// Replace the disk of an OSD
@@ -74,11 +79,11 @@ async fn replace(
     State(cluster): State<Cluster>,
     caller: Identity,
     Path(osd): Path<OsdId>,
-    Json(ReplaceOsd { device, serial, wipe, allow_degraded }): Json<ReplaceOsd>,
+    Json(ReplaceOsd { device, serial, wipe, allow_degraded, log_device }): Json<ReplaceOsd>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
     // Both say nothing without a disk.
     let (serial, wipe) = (serial.filter(|_| device.is_some()), wipe && device.is_some());
-    let fields = json!({"osd": osd, "device": device, "serial": serial, "wipe": wipe, "allow_degraded": allow_degraded});
+    let fields = json!({"osd": osd, "device": device, "serial": serial, "wipe": wipe, "allow_degraded": allow_degraded, "log_device": log_device});
     begun(cluster.act::<osd_disk::Replace>(&caller, fields).await?.task)
 }
 

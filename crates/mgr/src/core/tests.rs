@@ -181,6 +181,7 @@ pub(crate) fn overview(health: Health) -> Overview {
                     ..Default::default()
                 }),
                 is_rotational: true,
+                logs: Vec::new(),
                 osds: Vec::new(),
                 content: cairn_mon_api::Content::Empty,
             }],

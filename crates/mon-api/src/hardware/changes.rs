@@ -118,6 +118,7 @@ impl Hardware {
             generation_id: _,
             cpu_extras: _,
             cpu_flags_off: _,
+            probe: _,
             tags: _,
             notes: _,
             startup: _,

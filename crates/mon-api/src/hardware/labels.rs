@@ -28,6 +28,11 @@ impl Hardware {
         {
             return Err(HardwareError::Notes);
         }
+        if !self.is_probe_possible() {
+            return Err(HardwareError::Mismatch(
+                "a probe needs a card on a bridge, or http and a forward to its port; --probe none removes it",
+            ));
+        }
         self.tags.iter().try_for_each(|tag| parse_tag(tag).map(drop))
     }
 
@@ -38,6 +43,7 @@ impl Hardware {
             notes: newer.notes.clone(),
             startup: newer.startup,
             firewall: newer.firewall.clone(),
+            probe: newer.probe.clone(),
             ..self.clone()
         }
     }

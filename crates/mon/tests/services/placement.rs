@@ -282,6 +282,7 @@ fn an_osd_without_a_class_gets_that_of_its_disk() {
             model: None,
             serial: None,
             is_rotational,
+            logs: Vec::new(),
             content,
             osds,
         }

@@ -83,6 +83,7 @@ fn disk(device: &Device) -> Disk {
         serial: text(&device.serial),
         smart: None,
         is_rotational: device.rota,
+        logs: Vec::new(),
         osds: Vec::new(),
         content: content(device),
     }

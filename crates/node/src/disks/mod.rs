@@ -5,11 +5,13 @@
 //! | which disks there are and what is on them, by `lsblk`; without I/O | `lsblk` |
 //! | lights by which somebody finds a disk | `light` |
 //! | partitions for several OSDs on one disk | `partitions` |
+//! | a hard disk with its log on flash | `log_volume` |
 //! | signatures of former users of a disk | `signatures` |
 //! | health, also behind RAID controllers | `smart`, `raid` |
 //! | asks `lsblk`; whether an OSD may have a disk | here |
 
 pub mod light;
+pub mod log_volume;
 mod lsblk;
 pub mod partitions;
 mod raid;
@@ -106,6 +108,7 @@ mod tests {
             serial: serial.map(str::to_owned),
             smart: None,
             is_rotational: false,
+            logs: Vec::new(),
             osds: Vec::new(),
             content,
         };

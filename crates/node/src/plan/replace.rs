@@ -129,6 +129,41 @@ impl ReplaceOsd {
                 )))
             }
             Some(NewDisk::File { size_bytes }) => self.check_size(seen, *size_bytes).map(|()| info.uuid),
+            Some(NewDisk::Logged(new)) => {
+                let report = self.new_report(seen, node, "reports its disks")?;
+                let [disk, flash] = [&new.path, &new.log.path].map(|path| {
+                    let found = report.disks.iter().find(|disk| disk.path == *path);
+                    found.ok_or_else(|| {
+                        Step::Blocked(format!(
+                            "{node} has no disk {path}: name one that `cairn node disks {node}` lists"
+                        ))
+                    })
+                });
+                let (disk, flash) = (disk?, flash?);
+                let is_own = disk.content == Content::InUse(osd.to_string());
+                if is_own && flash.logs.contains(&osd) {
+                    return Ok(None);
+                }
+                // It keeps its hard disk if only the flash disk is replaced.
+                if !is_own {
+                    check(disk, new.serial.as_deref(), new.wipe).map_err(Step::Blocked)?;
+                }
+                if flash.is_rotational {
+                    return Err(Step::Blocked(format!(
+                        "{} is a hard disk: name a flash disk for the log",
+                        flash.path
+                    )));
+                }
+                // Partitions that no OSD uses may be logs of lost disks. Only the machine can tell.
+                if flash.logs.is_empty()
+                    && !matches!(&flash.content, Content::Data(what) if what.contains("partition"))
+                {
+                    let wipes = new.wipe && new.log.serial.is_some();
+                    check(flash, new.log.serial.as_deref(), wipes)
+                        .map_err(|why| Step::Blocked(why.replace("--serial", "--log-serial")))?;
+                }
+                self.check_size(seen, disk.size_bytes).map(|()| info.uuid)
+            }
             Some(
                 new @ (NewDisk::Device { path, serial, wipe }
                 | NewDisk::Shared(SharedDisk { path, serial, wipe, .. })),

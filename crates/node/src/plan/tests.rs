@@ -59,6 +59,7 @@ fn cluster(hosts: usize) -> Seen {
         class: None,
         weight: Weight::ONE,
         same_disk: Vec::new(),
+        log_disk: None,
     };
     let mut osd_tree = vec![item(-1, 0, "default", "root")];
     for (n, name) in names.iter().enumerate() {
@@ -83,6 +84,7 @@ fn cluster(hosts: usize) -> Seen {
             serial: None,
             smart: None,
             is_rotational: false,
+            logs: Vec::new(),
             osds: Vec::new(),
             content,
         };

@@ -81,6 +81,11 @@ impl Service {
         });
     }
 
+    /// The addresses that the guest agent names.
+    pub fn addresses(&self) -> Vec<std::net::IpAddr> {
+        self.known.borrow().said.as_ref().map(|said| said.report.addresses.clone()).unwrap_or_default()
+    }
+
     fn report(&self) -> GuestReport {
         let (Start { vm, incarnation, hardware, .. }, known) = (&self.start, self.known.borrow());
         let memory_bytes = hardware.memory_mib << 20;

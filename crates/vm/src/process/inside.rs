@@ -42,8 +42,12 @@ impl Driver {
     /// Called every second.
     pub(super) fn watch_guest(&mut self) {
         let (Some(qmp), Some(qemu), Some(disks)) = (&self.qmp, &self.qemu, &self.disks) else { return };
-        let service =
-            self.inside.service.get_or_insert_with(|| Service::start(&self.start, &self.run, qmp.clone()));
+        let service = self.inside.service.clone().unwrap_or_else(|| {
+            let service = Service::start(&self.start, &self.run, qmp.clone());
+            self.follow_probe(service.clone());
+            service
+        });
+        self.inside.service = Some(service.clone());
         let traffic = disks.traffic();
         service.measure(qemu.pid, [traffic.read_bytes, traffic.written_bytes], &self.start.hardware.nets);
         self.inside.waited_s = disks.waited_s();

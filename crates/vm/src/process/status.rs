@@ -15,6 +15,8 @@ pub(super) struct Observed {
     pub stale_firewall: Option<Note>,
     /// The error of a disk for which QEMU has stopped the guest. It stays during the retries.
     pub disk: Option<Halt>,
+    /// Why the probe of its service fails.
+    pub service: Option<Note>,
     pub has_panicked: bool,
     pub is_emulated: bool,
     /// Why the guest, or its last migration, has failed.
@@ -40,6 +42,7 @@ impl Driver {
             network: unfenced.clone().or_else(|| self.observed.stale_firewall.clone()),
             is_emulated: *is_emulated,
             error: error.clone(),
+            service: self.observed.service.clone(),
         }
     }
 

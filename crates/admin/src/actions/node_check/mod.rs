@@ -1,5 +1,7 @@
 //! Tries what VMs need on each machine, with a guest that consists of one boot sector.
 
+mod equipment;
+
 use super::prelude::*;
 use crate::sentence;
 use crate::vm::Found;
@@ -9,7 +11,7 @@ use crate::vm::actions::wait::{destination, until_it_has_moved, until_it_stops};
 use crate::vm::copies::NewImages;
 use cairn_client::image::{self, OpenMode, Piece};
 use cairn_ha::{Command, Processor, Restart, Rule, Spec, VmName};
-use cairn_mon_api::hardware::{Bus, CPU_EXTRAS, Disk, DiskKind, MEMORY_MIB_MIN, Need};
+use cairn_mon_api::hardware::{Bus, CPU_EXTRAS, CpuModel, Disk, DiskKind, MEMORY_MIB_MIN, Need, Os};
 use cairn_mon_api::{Hardware, NodeStatus, VmCommand};
 use cairn_types::HostName;
 
@@ -42,15 +44,25 @@ outputs! {
         migrated_to: Option<String>,
         migration_ms: Option<u64>,
         problem: Option<String>,
+        #[schema(inline)]
+        disks: Vec<CheckedDisk>,
+        #[schema(inline)]
+        link: Option<CheckedLink>,
+        /// What works, but should be changed.
+        advice: Vec<String>,
     }
-    /// The machines that can run VMs.
+    /// A disk with an OSD, and the time of a durable write of 4 KiB.
+    CheckedDisk { path: String, flush_us: u64 }
+    /// The cluster network to the next machine with an OSD.
+    CheckedLink { to: String, round_trip_us: u32, mbit_per_s: u64, mtu: Option<u32>, card_mbit_per_s: Option<u32> }
+    /// All machines.
     Checked { #[schema(inline)] nodes: Vec<CheckedNode> }
 }
 
-/// Boot a tiny guest on each machine, live-migrate it, and report what works
+/// Test the disks, links and processors of all machines, and say what to change
 ///
-/// The guest has the hardware of a new VM, without a network, and writes to its disk all the time. The exit code is 1
-/// if a machine has a problem.
+/// It measures each OSD's disk and the link to the next machine for a second. Then a tiny guest boots on each machine: as a
+/// new VM that migrates live, as Windows, and with the host's processor. The exit code is 1 if a machine has a problem.
 #[derive(clap::Args)]
 pub struct Check {
     /// Pool for its disk
@@ -64,10 +76,11 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    async fn create(&self, pool: &str) -> anyhow::Result<Found> {
+    async fn create(&self, pool: &str, vary: fn(&mut Hardware)) -> anyhow::Result<Found> {
         let Trial { admin, name } = self;
         let mut hardware =
             Hardware { memory_mib: MEMORY_MIB_MIN, notes: NOTES.to_owned(), ..new_hardware(admin).await? };
+        vary(&mut hardware);
         hardware.tags.insert(cairn_mon_api::vm_schedules::NO_BACKUP.to_owned());
         crate::vm::actions::change::check(&hardware, admin.mon().osd_map().await?.levels.cluster)?;
         let sector = [PROGRAM, &vec![0; 510 - PROGRAM.len()], &[0x55, 0xaa]].concat();
@@ -124,14 +137,15 @@ impl Trial<'_> {
         bail!("the guest has not written to its disk for {} s", WRITE_TIMEOUT.as_secs())
     }
 
-    async fn run(
+    /// Returns the guest's disk, and what it has written first.
+    async fn boot(
         &self,
         pool: &str,
         from: &HostName,
-        to: &HostName,
-        result: &mut CheckedNode,
-    ) -> anyhow::Result<()> {
-        let (Trial { admin, name }, disk) = (self, self.create(pool).await?);
+        vary: fn(&mut Hardware),
+    ) -> anyhow::Result<(Found, (u32, String))> {
+        self.remove().await?;
+        let (Trial { admin, name }, disk) = (self, self.create(pool, vary).await?);
         let pin = Rule::Nodes {
             vms: [name.clone()].into(),
             nodes: [(from.clone(), 0)].into(),
@@ -140,7 +154,19 @@ impl Trial<'_> {
         };
         ask(admin, Command::AddRule { rule: pin, accepts_moves: false }).await?;
         start(admin, name).await?;
-        let (count, accelerator) = Trial::next_write(&disk).await?;
+        let written = Trial::next_write(&disk).await?;
+        Ok((disk, written))
+    }
+
+    async fn run(
+        &self,
+        pool: &str,
+        from: &HostName,
+        to: &HostName,
+        result: &mut CheckedNode,
+    ) -> anyhow::Result<()> {
+        let (Trial { admin, name }, (disk, (count, accelerator))) =
+            (self, self.boot(pool, from, |_| {}).await?);
         result.accelerator = Some(accelerator);
         if from != to {
             self.unpin().await?;
@@ -152,6 +178,16 @@ impl Trial<'_> {
                 Trial::next_write(&disk).await.with_context(|| format!("after its migration to {to}"))?.0;
             anyhow::ensure!(after > count, "the guest has lost its memory in the migration to {to}");
             result.migrated_to = Some(to.to_string());
+        }
+        let as_windows = self.boot(pool, from, |hardware| hardware.os = Os::Windows).await;
+        as_windows
+            .context("with the processor that Windows gets (--cpu-flag of `cairn vm set` removes a flag)")?;
+        self.boot(pool, from, |hardware| hardware.cpu = CpuModel::Host).await.context("with --cpu host")?;
+        self.unpin().await?;
+        if from != to && destination(&admin.session, name, Some(to), from).await.is_err() {
+            result.advice.push(format!(
+                "a VM with --cpu host cannot migrate live to {to}: keep the default model for such VMs"
+            ));
         }
         Ok(())
     }
@@ -188,6 +224,17 @@ impl CheckedNode {
                 .zip(self.migration_ms)
                 .map(|(to, ms)| format!("it migrates to {to} in {ms} ms")),
         );
+        let ms = |us: u64| us as f64 / 1e3;
+        lines.extend(
+            self.disks.iter().map(|disk| format!("{} flushes in {:.2} ms", disk.path, ms(disk.flush_us))),
+        );
+        lines.extend(self.link.iter().map(|CheckedLink { to, round_trip_us, mbit_per_s, mtu, .. }| {
+            let mtu = mtu.map(|mtu| format!(", MTU {mtu}")).unwrap_or_default();
+            format!(
+                "the link to {to}: {mbit_per_s} Mbit/s, {:.2} ms for a round trip{mtu}",
+                ms((*round_trip_us).into())
+            )
+        }));
         if !self.processor.is_empty() {
             lines.push(self.processor.join(", "));
             lines.push(format!("further CPU flags: {}", self.cpu_flags.join(" ")));
@@ -196,6 +243,7 @@ impl CheckedNode {
                 if self.secure_boot_2023 { "yes" } else { "no" }
             ));
         }
+        lines.extend(self.advice.iter().map(|advice| format!("change: {advice}")));
         lines.join("\n  ")
     }
 }
@@ -211,16 +259,24 @@ impl Action for Check {
         admin.require(POOLS, Some(&self.pool))?;
         admin.pool(&self.pool).await?;
         admin.require_node().await?;
-        let mut machines = reports(admin).await?;
-        machines.retain(|it| it.report.as_ref().is_none_or(|report| report.best_cpu.is_some()));
-        anyhow::ensure!(!machines.is_empty(), "no machine can run VMs: install qemu-system-x86");
-        let (trial, mut nodes) = (Trial { admin, name: NAME.parse()? }, Vec::new());
+        let machines = reports(admin).await?;
+        let mut nodes: Vec<_> = machines.iter().map(CheckedNode::new).collect();
+        let has_qemu =
+            |at: &usize| machines[*at].report.as_ref().is_none_or(|report| report.best_cpu.is_some());
+        let (hosts, others): (Vec<_>, Vec<_>) = (0..machines.len()).partition(has_qemu);
+        for at in others {
+            nodes[at].advice.push("it runs no VMs: install qemu-system-x86 if it should".to_owned());
+        }
+        let trial = Trial { admin, name: NAME.parse()? };
         let tried = admin.interruptible(async {
-            for (machine, next) in machines.iter().zip(machines.iter().cycle().skip(1)) {
-                trial.remove().await?;
-                let mut result = CheckedNode::new(machine);
-                let outcome = trial.run(&self.pool, &machine.name, &next.name, &mut result).await;
-                nodes.push(CheckedNode { problem: outcome.err().as_ref().map(sentence), ..result });
+            Box::pin(equipment::measure(admin, &machines, &mut nodes)).await?;
+            for (&at, &next) in hosts.iter().zip(hosts.iter().cycle().skip(1)) {
+                let result = &mut nodes[at];
+                if let Err(error) =
+                    Box::pin(trial.run(&self.pool, &machines[at].name, &machines[next].name, result)).await
+                {
+                    result.problem.get_or_insert(sentence(&error));
+                }
             }
             anyhow::Ok(())
         });

@@ -16,7 +16,7 @@ use cairn_ha::{Spec, VmName};
 use cairn_mon_api::Hardware;
 use cairn_mon_api::firewall::Network;
 use cairn_mon_api::hardware::{
-    CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, parse_tag,
+    CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, Probe, parse_tag,
 };
 
 /// The least with which Windows 11 installs.
@@ -101,6 +101,16 @@ pub(super) struct Settings {
     /// Start delay: seconds for which VMs with a higher start order wait when it runs
     #[arg(long, value_name = "SECONDS")]
     start_delay: Option<u16>,
+    /// Test its service every ten seconds: tcp:PORT, http:PORT/PATH, or none. Failures count against its availability
+    #[arg(long, value_parser = parse_probe)]
+    probe: Option<ProbeChoice>,
+}
+
+#[derive(Clone)]
+struct ProbeChoice(Option<Probe>);
+
+fn parse_probe(text: &str) -> Result<ProbeChoice, &'static str> {
+    (text != "none").then(|| text.parse()).transpose().map(ProbeChoice)
 }
 
 #[derive(Clone)]
@@ -194,7 +204,11 @@ impl Settings {
         self.tpm.map(|it| it == Switch::On)
     }
 
-    async fn check_cpu_flags(&self, admin: &Admin) -> anyhow::Result<()> {
+    async fn check(&self, admin: &Admin) -> anyhow::Result<()> {
+        // A machine sends it, to an address that the guest chooses.
+        if let Some(ProbeChoice(Some(_))) = self.probe {
+            admin.require(NODES, None)?;
+        }
         for flag in self.cpu_flag.iter().filter(|flag| flag.is_off) {
             super::defaults::check_cpu_flag(admin, &flag.name).await?;
         }
@@ -204,7 +218,7 @@ impl Settings {
     /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
-        self.check_cpu_flags(admin).await?;
+        self.check(admin).await?;
         let mut hardware = Hardware { nets, ..new_hardware(admin).await? };
         hardware.cloud_init.is_on_usb = self.os().is_some_and(|os| os != Os::Linux);
         if self.os() == Some(Os::Windows) {
@@ -245,7 +259,11 @@ impl Settings {
             ref notes,
             start_order,
             start_delay,
+            ref probe,
         } = *self;
+        if let Some(ProbeChoice(probe)) = probe {
+            hardware.probe.clone_from(probe);
+        }
         hardware.tags.extend(tag.iter().cloned());
         if let Some(notes) = notes {
             hardware.notes = notes.trim().replace("\r\n", "\n");
@@ -389,7 +407,7 @@ impl Action for Set {
         if admin.is_local() && !admin.command().contains(" --") {
             bail!("say what to change, such as `cairn vm set {name} --memory 4GiB`");
         }
-        self.settings.check_cpu_flags(admin).await?;
+        self.settings.check(admin).await?;
         let mut new = Vec::new();
         for image in &self.attach {
             new.push(writable(admin, name, image).await?);

@@ -40,6 +40,7 @@ const PROBLEMS = {
   VM_UNPROTECTED: ['A VM could not fail over', VM],
   VM_NETWORK: ['A VM has a network problem', VM],
   VM_HALTED: ['A VM is halted', VM],
+  VM_SERVICE: ['The service of a VM does not answer', VM],
   VM_EMULATED: ['A VM runs without KVM', VM],
   IMAGE_MISSING: ['A disk image is missing', VM],
   IMAGE_HOLES: ['An image has lost data', BACKUPS],

@@ -30,7 +30,8 @@ pub(crate) fn check(reports: &[(&HostName, &NodeReport)], health: &mut Health) {
 
     let line = |node: &HostName, disk: &Disk| {
         let problems = disk.smart.as_ref()?.problems();
-        let osds: String = disk.osds.iter().map(|(osd, _)| format!(", {osd}")).collect();
+        let logs = disk.logs.iter().map(|osd| format!(", log of {osd}"));
+        let osds: String = disk.osds.iter().map(|(osd, _)| format!(", {osd}")).chain(logs).collect();
         (!problems.is_empty()).then(|| format!("{} on {node}{osds}: {}", disk.path, problems.join(", ")))
     };
     let lines =

@@ -153,6 +153,7 @@ mod tests {
             serial: None,
             smart: None,
             is_rotational: true,
+            logs: Vec::new(),
             osds: Vec::new(),
             content: Content::Empty,
         };

@@ -341,11 +341,14 @@ fn destroy(draft: &mut Draft<'_>, osd: OsdId, confirmed: bool) -> Result<Reply, 
     info.public = None;
     info.cluster = None;
     info.primary_affinity = Weight::ONE;
-    let disk = draft.next.osd_records.get(&osd).and_then(|record| record.disk.clone());
+    let OsdRecord { disk, log_disk, .. } = draft.next.osd_records.get(&osd).cloned().unwrap_or_default();
     draft.next.osd_records.remove(&osd);
     super::shards::vacate(&mut draft.next.osd_map, osd);
     if disk.is_some() {
         super::shared_disks::record(draft, osd, disk)?;
+    }
+    if log_disk.is_some() {
+        super::shared_disks::record_log(draft, osd, log_disk)?;
     }
     release_osd(&mut draft.next.osd_map, osd);
     Ok(Reply::Done)

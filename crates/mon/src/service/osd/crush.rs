@@ -257,6 +257,7 @@ fn push_subtree(map: &CrushMap, id: i32, weight: Weight, depth: usize, nodes: &m
         class: class.cloned(),
         weight,
         same_disk: Vec::new(),
+        log_disk: None,
     });
     let Some(bucket) = bucket else { return };
     for (position, &item) in bucket.items.iter().enumerate() {

@@ -86,6 +86,9 @@ pub struct OsdRecord {
     /// Serial number or path of the disk of which it has a partition, or had one when it was destroyed.
     #[serde(default, with = "Since::<3>")]
     pub disk: Option<String>,
+    /// The same for the flash disk with its log.
+    #[serde(default, with = "Since::<4>")]
+    pub log_disk: Option<String>,
 }
 
 /// Duration of a blocklist entry. The OSD map contains the end time by the clock of the leader that created
@@ -252,6 +255,7 @@ impl Service for OsdState {
             LeaderCommand::OsdFailed { osd, up_from } => command::failed(draft, *osd, *up_from),
             LeaderCommand::OsdAutoOut { osd } => command::auto_out(draft, *osd),
             LeaderCommand::OsdClass((osd, class)) => command::adopt_class(draft, *osd, class),
+            LeaderCommand::OsdLogDisk((osd, disk)) => shared_disks::record_log(draft, *osd, disk.clone()),
             LeaderCommand::OsdDisk((osd, disk)) => shared_disks::record(draft, *osd, disk.clone()),
             LeaderCommand::OsdSlow { osd, is_slow } => slow::set(draft, *osd, *is_slow),
             LeaderCommand::OsdQuarantine { osd, up_from, own_us, others_us } => {

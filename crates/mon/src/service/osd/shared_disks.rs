@@ -1,4 +1,4 @@
-//! OSDs on partitions of one disk. The monitors remember them, because a dead disk is in no report.
+//! OSDs on partitions of one disk, or with their logs there. The monitors remember them, because a dead disk is in no report.
 
 use super::crush::Topology;
 use super::{Draft, OsdRecord, OsdState, Refusal};
@@ -11,6 +11,10 @@ fn disk_of(state: &OsdState, osd: OsdId) -> Option<&String> {
     state.records.get(&osd)?.disk.as_ref()
 }
 
+pub(super) fn log_of(state: &OsdState, osd: OsdId) -> Option<&String> {
+    state.records.get(&osd)?.log_disk.as_ref()
+}
+
 fn has_store(state: &OsdState, osd: OsdId) -> bool {
     state.maps.current().osds.get(&osd).is_some_and(|info| !info.is_destroyed())
 }
@@ -18,21 +22,39 @@ fn has_store(state: &OsdState, osd: OsdId) -> bool {
 /// The requests that record what a machine reports of its OSDs' disks.
 pub(super) fn news(state: &OsdState, topology: &Topology, host: &HostName, disks: &[Disk]) -> Vec<Request> {
     let mut requests = Vec::new();
-    for disk in disks {
-        // Cheap enclosures give all their disks one serial number.
+    // Cheap enclosures give all their disks one serial number.
+    let name_of = |disk: &Disk| {
         let is_unique = disks.iter().filter(|other| other.serial == disk.serial).count() == 1;
-        let name = disk.serial.as_ref().filter(|_| is_unique).unwrap_or(&disk.path);
-        for (osd, device) in &disk.osds {
-            let name = (*device != disk.path).then_some(name);
-            if name != disk_of(state, *osd)
-                && state.maps.current().is_up(*osd)
-                && topology.host(*osd) == host.as_str()
-            {
-                requests.push(Request::Leader(LeaderCommand::OsdDisk((*osd, name.cloned()))));
+        disk.serial.as_ref().filter(|_| is_unique).unwrap_or(&disk.path).clone()
+    };
+    for disk in disks {
+        let own = disk
+            .osds
+            .iter()
+            .filter(|(osd, _)| state.maps.current().is_up(*osd) && topology.host(*osd) == host.as_str());
+        for (osd, device) in own {
+            let name = (*device != disk.path).then(|| name_of(disk));
+            if name.as_ref() != disk_of(state, *osd) {
+                requests.push(Request::Leader(LeaderCommand::OsdDisk((*osd, name))));
+            }
+            let log = disks.iter().find(|other| other.logs.contains(osd)).map(name_of);
+            if log.as_ref() != log_of(state, *osd) {
+                requests.push(Request::Leader(LeaderCommand::OsdLogDisk((*osd, log))));
             }
         }
     }
     requests
+}
+
+pub(super) fn record_log(
+    draft: &mut Draft<'_>,
+    osd: OsdId,
+    log_disk: Option<String>,
+) -> Result<Reply, Refusal> {
+    draft.osd(osd)?;
+    let record = draft.next.osd_records.get(&osd).cloned().unwrap_or_default();
+    draft.next.osd_records.insert(osd, OsdRecord { log_disk, ..record });
+    Ok(Reply::Done)
 }
 
 pub(super) fn record(draft: &mut Draft<'_>, osd: OsdId, disk: Option<String>) -> Result<Reply, Refusal> {
@@ -44,8 +66,22 @@ pub(super) fn record(draft: &mut Draft<'_>, osd: OsdId, disk: Option<String>) ->
 
 /// The other OSDs that have their stores on the disk of this one.
 pub(super) fn neighbours(state: &OsdState, topology: &Topology, osd: OsdId) -> Vec<OsdId> {
-    let Some(disk) = disk_of(state, osd) else { return Vec::new() };
-    let same = state.records.iter().filter(|(_, record)| record.disk.as_ref() == Some(disk));
+    sharing(state, topology, osd, disk_of)
+}
+
+/// The other OSDs that have their logs on the flash disk of this one.
+pub(super) fn log_neighbours(state: &OsdState, topology: &Topology, osd: OsdId) -> Vec<OsdId> {
+    sharing(state, topology, osd, log_of)
+}
+
+fn sharing(
+    state: &OsdState,
+    topology: &Topology,
+    osd: OsdId,
+    of: fn(&OsdState, OsdId) -> Option<&String>,
+) -> Vec<OsdId> {
+    let Some(disk) = of(state, osd) else { return Vec::new() };
+    let same = state.records.iter().filter(|(other, _)| of(state, **other) == Some(disk));
     same.map(|(other, _)| *other)
         .filter(|&other| {
             other != osd && has_store(state, other) && topology.host(other) == topology.host(osd)
@@ -55,14 +91,21 @@ pub(super) fn neighbours(state: &OsdState, topology: &Topology, osd: OsdId) -> V
 
 pub(super) fn add_to_tree(state: &OsdState, mut tree: Vec<TreeNode>) -> Vec<TreeNode> {
     let topology = Topology::of(&state.maps.current().crush);
-    tree.iter_mut().for_each(|node| node.same_disk = neighbours(state, &topology, OsdId(node.id)));
+    for node in &mut tree {
+        let osd = OsdId(node.id);
+        node.same_disk = neighbours(state, &topology, osd);
+        node.log_disk = log_of(state, osd).map(|disk| (disk.clone(), log_neighbours(state, &topology, osd)));
+    }
     tree
 }
 
 /// Warns of pools whose rule may choose two OSDs of one disk.
 pub(super) fn check(view: View<'_>, topology: &Topology, health: &mut Health) {
     let (state, map) = (&view.state.services.osd, view.state.osd_map());
-    let pairs_of = |osd: OsdId| neighbours(state, topology, osd).into_iter().map(move |other| (osd, other));
+    let pairs_of = |osd: OsdId| {
+        let others = neighbours(state, topology, osd).into_iter().chain(log_neighbours(state, topology, osd));
+        others.map(move |other| (osd, other))
+    };
     let pairs: Vec<_> =
         map.osds.keys().copied().filter(|osd| has_store(state, *osd)).flat_map(pairs_of).collect();
     let Some(Ok(layout)) = (!pairs.is_empty()).then(|| Layout::of(map)) else { return };

@@ -8,9 +8,9 @@
 use super::crush::Topology;
 use super::quarantine;
 use super::timing::{SLOW_DISK_BREAK_MS, SLOW_DISK_FACTOR, SLOW_DISK_MIN_US};
-use super::{Draft, QuarantineState, Refusal};
+use super::{Draft, OsdState, QuarantineState, Refusal};
 use cairn_mon_api::Reply;
-use cairn_types::{Digest, OsdId, OsdMap, Weight};
+use cairn_types::{Digest, OsdId, Weight};
 use std::collections::BTreeMap;
 
 /// An OSD with a slow disk.
@@ -72,11 +72,17 @@ pub(super) fn is_slow(own_us: u32, others_us: u32) -> bool {
 
 /// Checks all OSDs that are up and have measurements. The value is `None` for OSDs that are not slow. Idle
 /// OSDs have no measurements. Device classes with fewer than three measured OSDs are skipped, because they
-/// allow no comparison.
-pub(super) fn judge(topology: &Topology, map: &OsdMap, digest: &Digest) -> BTreeMap<OsdId, Option<SlowDisk>> {
-    let mut classes: BTreeMap<&str, Vec<(u32, OsdId)>> = BTreeMap::new();
+/// allow no comparison. Hard disks with a log on flash are a class of their own.
+pub(super) fn judge(
+    topology: &Topology,
+    state: &OsdState,
+    digest: &Digest,
+) -> BTreeMap<OsdId, Option<SlowDisk>> {
+    let map = state.maps.current();
+    let mut classes: BTreeMap<(&str, bool), Vec<(u32, OsdId)>> = BTreeMap::new();
     for (&osd, stat) in digest.osds.iter().filter(|(osd, stat)| stat.commit_us > 0 && map.is_up(**osd)) {
-        classes.entry(topology.class(osd)).or_default().push((stat.commit_us, osd));
+        let has_flash_log = super::shared_disks::log_of(state, osd).is_some();
+        classes.entry((topology.class(osd), has_flash_log)).or_default().push((stat.commit_us, osd));
     }
     let mut judged = BTreeMap::new();
     for figures in classes.values_mut().filter(|figures| figures.len() > 2) {

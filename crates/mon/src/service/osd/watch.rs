@@ -217,7 +217,7 @@ impl Watch {
     }
 
     fn find_slow(&mut self, state: &ClusterState, digest: &Digest, now: Steady, due: &mut Due) {
-        let judged = slow::judge(&self.hosts.topology, state.osd_map(), digest);
+        let judged = slow::judge(&self.hosts.topology, &state.services.osd, digest);
         self.disks.retain(|osd, spell| {
             let next = spell.next(judged.get(osd).map(Option::is_some), ms(now));
             next.filter(|_| state.osd_map().is_up(*osd)).map(|next| *spell = next).is_some()

@@ -11,7 +11,8 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each check with its summary for several problems.
-const CHECKS: [(HealthCode, Severity, &str); 5] = [
+const CHECKS: [(HealthCode, Severity, &str); 6] = [
+    (HealthCode::VmService, Severity::Warning, "VMs fail the probes of their services"),
     (HealthCode::VmDown, Severity::Error, "VMs do not run"),
     (HealthCode::VmHalted, Severity::Error, "VMs are halted or wait for their disks"),
     (HealthCode::VmUnprotected, Severity::Warning, "VMs would not survive the loss of their machine"),

@@ -55,7 +55,7 @@ export function diskTables({ me, nodes, disks, osds, balancer }, only) {
     table('Disks', ['Disk', '>Size', 'Model', 'Serial', 'Content', 'Health', ''],
       disks.filter((/** @type {any} */ disk) => !only || disk.node === only.name).map((/** @type {any} */ disk) => [
         `${disk.node} ${disk.path}`, bytes(disk.size_bytes), disk.model, disk.serial,
-        disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, diskHealth(disk.smart), [hasOsds && disk.state !== 'in use' && create(disk), hasNodes && blink(disk)]]),
+        disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, diskHealth(disk.smart), [hasOsds && disk.state !== 'in use' && create(disk, disks), hasNodes && blink(disk)]]),
       isOfUp ? 'A cluster of `cairn up` has none: its OSDs are files.' : 'No disks are reported.'),
   ];
 }
@@ -118,6 +118,13 @@ function blink({ node, path, model, serial }) {
 /** The option that erases a working OSD whose data has no other place. @param {number} osd */
 const degraded = (osd) => ({ name: 'allow_degraded', label: 'Erase it, and go on with a replica less', typed: `osd.${osd}` });
 
+/** The choice of a flash disk for the log of a hard disk, if the machine has one. @param {string} node @param {any[]} disks @param {[string, string][]} first */
+function logField(node, disks, first) {
+  const flash = disks.filter((disk) => disk.node === node && !disk.rotational && (disk.state === 'empty' || disk.logs.length > 0));
+  const options = flash.map(({ path, size_bytes, content }) => /** @type {[string, string]} */ ([path, `${path}, ${bytes(size_bytes)}, ${content ?? 'empty'}`]));
+  return flash.length > 0 ? [{ name: 'log_device', label: 'Log and index on', options: [...first, ...options] }] : [];
+}
+
 /** Replaces a disk in two steps: the old one is emptied, then the new one is filled. @param {number} osd @param {any[]} nodes @param {any[]} disks */
 function replace(osd, nodes, disks) {
   const node = nodes.find((machine) => machine.osds.includes(osd) && hasDisks(machine));
@@ -131,9 +138,10 @@ function replace(osd, nodes, disks) {
     verb: 'Begin',
     note: `${where}If it still works, its data moves to other disks first; you are asked if none can take it. `
       + 'When the work has ended, the disk may be taken out. If the new one is not in the machine yet, put it in then, and replace the disk once more.',
-    fields: [{ name: 'device', label: 'New disk', options: [['', 'not in the machine yet'], ...free.map(({ path, size_bytes }) => /** @type {[string, string]} */ ([path, `${path}, ${bytes(size_bytes)}`]))] }],
+    fields: [{ name: 'device', label: 'New disk', options: [['', 'not in the machine yet'], ...free.map(({ path, size_bytes }) => /** @type {[string, string]} */ ([path, `${path}, ${bytes(size_bytes)}`]))] },
+      ...(free.some((disk) => disk.rotational) ? logField(node.name, disks, [['', 'as before'], ['none', 'the new disk itself']]) : [])],
     override: degraded(osd),
-    call: ({ device, allow_degraded }) => ['osd replace', { osd: `${osd}` }, { device, serial: serial(device), allow_degraded }],
+    call: ({ device, log_device, allow_degraded }) => ['osd replace', { osd: `${osd}` }, { device, serial: serial(device), log_device: device && log_device, allow_degraded }],
     waits: false,
     done: `The disk of osd.${osd} is being replaced`,
   }), `the disk of osd.${osd}`);
@@ -161,8 +169,8 @@ const createFile = (host) => confirm({
   done: 'The OSD is created',
 });
 
-/** Creates an OSD. A disk that has data is erased, after its serial number or path was typed. @param {any} disk */
-function create({ node, path, size_bytes, model, serial, state: now, content }) {
+/** Creates an OSD. A disk that has data is erased, after its serial number or path was typed. @param {any} disk @param {any[]} disks */
+function create({ node, path, size_bytes, model, serial, state: now, content, rotational }, disks) {
   const wipe = now !== 'empty';
   const known = serial ?? path;
   return button(wipe ? 'Erase and use' : 'Use as OSD', () => open({
@@ -174,9 +182,10 @@ function create({ node, path, size_bytes, model, serial, state: now, content }) 
       wipe && h('p', { class: 'bad' }, `It has ${content}. All of it will be lost.`),
       h('p', null, 'The cluster begins to use the disk at once, and moves a share of its data there.'),
     ],
-    fields: wipe ? [{ name: 'confirm', label: `Type ${known}`, only: known }] : [],
-    command: () => ['cairn osd create --node', quote(node), '--device', quote(path), wipe && '--wipe', serial && `--serial ${quote(serial)}`].filter(Boolean).join(' '),
-    act: () => change('POST', 'osds', { node, device: path, serial, wipe }),
+    fields: [...(rotational ? logField(node, disks, [['', 'the disk itself']]) : []), ...(wipe ? [{ name: 'confirm', label: `Type ${known}`, only: known }] : [])],
+    command: ({ log_device }) => ['cairn osd create --node', quote(node), '--device', quote(path), wipe && '--wipe', serial && `--serial ${quote(serial)}`,
+      log_device && `--log-device ${quote(log_device)}`].filter(Boolean).join(' '),
+    act: ({ log_device }) => change('POST', 'osds', { node, device: path, serial, wipe, log_device: log_device || undefined }),
     done: () => `${node} creates an OSD on ${path}`,
   }), `${path} of ${node}`);
 }

@@ -54,10 +54,17 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
                 .iter()
                 .map(OsdId::to_string)
                 .collect();
-            let shared = if others.is_empty() {
-                String::new()
-            } else {
-                format!("; it shares its disk with {}", others.join(", "))
+            let shared = match shared_disks::log_of(&view.state.services.osd, *osd) {
+                Some(disk) => {
+                    let others = shared_disks::log_neighbours(&view.state.services.osd, topology, *osd);
+                    let has_failed = !others.is_empty() && others.iter().all(is_down);
+                    format!(
+                        "; its log is on the disk {disk}{}",
+                        if has_failed { ", all of whose OSDs are down" } else { "" }
+                    )
+                }
+                None if others.is_empty() => String::new(),
+                None => format!("; it shares its disk with {}", others.join(", ")),
             };
             format!(
                 "{osd} ({root}host={}) is down{gone}{shared}{}",
@@ -304,7 +311,8 @@ fn slow_disks(view: View<'_>, topology: &Topology, health: &mut Health) {
     });
     let mut detail: Vec<String> = quarantined.collect();
     let is_quarantined = !detail.is_empty();
-    let judged = view.digest.map(|digest| slow::judge(topology, map, digest)).unwrap_or_default();
+    let judged =
+        view.digest.map(|digest| slow::judge(topology, &view.state.services.osd, digest)).unwrap_or_default();
     detail.extend(judged.into_values().flatten().map(|slow| line(slow, "takes")));
     let summary = format!("{} much slower than others", count_of(detail.len() as u64, "disk"));
     let step = if is_quarantined {

@@ -110,6 +110,7 @@ fn standing(vm: &Vm, before: Option<Standing>) -> Option<Standing> {
     let is_arriving = matches!(placement.timeline.last(), Some((_, Moment::TakenOver(_))));
     match (placement.phase, &placement.waits_for) {
         (Phase::Started | Phase::Migrate, _) => match placement.status.halt {
+            None if placement.status.service.is_some() => Some(Standing::Down),
             None => Some(Standing::Up),
             Some(Halt::MachineSilent) => None,
             Some(Halt::Paused) => Some(Standing::Off),
@@ -156,6 +157,7 @@ fn of_vm(vm: &Vm, last: Option<&Event>, lease_ms: u64, now: Timestamp) -> Vec<Ev
         };
         let reason = match (placement.status.halt, former) {
             (Some(Halt::MachineLost), Some(node)) => Reason::MachineLost(node.clone()).to_string(),
+            (None, _) if let Some(fault) = &placement.status.service => fault.to_string(),
             _ => vm.describe(),
         };
         return Vec::from_iter((before != Some(standing)).then(|| event(at, standing, former, &reason)));
