@@ -90,7 +90,7 @@ fn a_guest_is_frozen_for_a_snapshot() {
 
 /// Hides `erms` from QEMU's answers once the file `updated` exists, as an update of the microcode may.
 const QEMU_WRAPPER: &str = r#"#!/bin/bash
-PATH=${PATH#*:}
+PATH=${0%/bin/*}/lib/bin:${PATH#*:}
 [[ -e ${0%/*}/updated && $* = *'-qmp stdio'* ]] || exec qemu-system-x86_64 "$@"
 qemu-system-x86_64 "$@" | sed 's/"erms": true/"erms": false/'
 "#;
@@ -98,7 +98,11 @@ qemu-system-x86_64 "$@" | sed 's/"erms": true/"erms": false/'
 #[test]
 fn a_vm_fails_over_after_an_update_has_taken_a_cpu_flag() {
     let cluster = Cluster::new();
-    let (bin, wrapper) = (cluster.path("bin"), cluster.path("bin/qemu-system-x86_64"));
+    // Outside /usr, the sandbox lets the wrapper run only what is in `lib` beside its directory.
+    let prefix = tempfile::tempdir().unwrap();
+    let copy = r#"chmod 755 "$0"; own=$(command -v qemu-system-x86_64); [[ $own == /usr/* ]] || cp -a "${own%/bin/*}" "$0/lib""#;
+    tools::succeed("bash", &["-c", copy, prefix.path().to_str().unwrap()]);
+    let (bin, wrapper) = (prefix.path().join("bin"), prefix.path().join("bin/qemu-system-x86_64"));
     let install = || {
         std::fs::write(&wrapper, QEMU_WRAPPER).unwrap();
         tools::succeed("chmod", &["755", wrapper.to_str().unwrap()]);

@@ -92,28 +92,35 @@ pub(super) async fn measure(
 ) -> anyhow::Result<()> {
     let (map, nodes) = (admin.mon().osd_map().await?, admin.mon().nodes().await?);
     let prober = Prober::connect(admin.options()).await?;
-    let mut first_osds = BTreeMap::<usize, OsdId>::new();
-    for (machine, _) in crate::document::machines::machines(admin.mon()).await? {
+    let mut osds = BTreeMap::<usize, Vec<OsdId>>::new();
+    for (mut machine, _) in crate::document::machines::machines(admin.mon()).await? {
+        machine.osds.retain(|osd| map.is_up(*osd));
         let at = machines.iter().position(|it| it.name.as_str() == machine.name);
-        first_osds.extend(at.zip(machine.osds.into_iter().find(|osd| map.is_up(*osd))));
+        osds.extend(at.filter(|_| !machine.osds.is_empty()).map(|at| (at, machine.osds)));
     }
     for (at, (machine, result)) in machines.iter().zip(results).enumerate() {
-        for disk in machine.report.iter().flat_map(|report| &report.disks) {
-            let Some((osd, _)) = disk.osds.iter().find(|(osd, _)| map.is_up(*osd)) else { continue };
+        for osd in osds.get(&at).into_iter().flatten() {
+            // An OSD in a file or on an array is on none of the listed disks.
+            let mut disks = machine.report.iter().flat_map(|report| &report.disks);
+            let disk = disks.find(|disk| disk.osds.iter().any(|(own, _)| own == osd));
+            let path = disk.map_or_else(|| osd.to_string(), |disk| disk.path.clone());
+            if result.disks.iter().any(|measured| measured.path == path) {
+                continue;
+            }
             match in_time(async { prober.osd(*osd).await?.disk(DISK_TIME).await }).await {
                 Ok(speeds) => {
                     let Some(flush) = speeds.iter().find(|it| it.is_write && it.depth == 1) else { continue };
                     let flush_us = flush.elapsed_us / flush.ops.max(1);
-                    result.advice.extend(disk_advice(disk, flush_us));
-                    result.disks.push(CheckedDisk { path: disk.path.clone(), flush_us });
+                    result.advice.extend(disk.and_then(|disk| disk_advice(disk, flush_us)));
+                    result.disks.push(CheckedDisk { path, flush_us });
                 }
-                Err(why) => result.advice.push(format!("{} was not measured: {why}", disk.path)),
+                Err(why) => result.advice.push(format!("{path} was not measured: {why}")),
             }
         }
-        let next = first_osds.range(at + 1..).chain(first_osds.range(..at)).next();
-        let Some((own, (other, to))) = first_osds.get(&at).zip(next) else { continue };
+        let next = osds.range(at + 1..).chain(osds.range(..at)).next();
+        let Some((own, (other, to))) = osds.get(&at).zip(next) else { continue };
         let other = &machines[*other];
-        match in_time(async { prober.osd(*own).await?.link(*to, LINK_TIME).await }).await {
+        match in_time(async { prober.osd(own[0]).await?.link(to[0], LINK_TIME).await }).await {
             Ok(LinkSpeed { round_trip_us, bytes_per_s }) => {
                 let interface = cluster_interface(machine, &nodes);
                 let link = CheckedLink {

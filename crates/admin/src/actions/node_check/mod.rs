@@ -51,7 +51,7 @@ outputs! {
         /// What works, but should be changed.
         advice: Vec<String>,
     }
-    /// A disk with an OSD, and the time of a durable write of 4 KiB.
+    /// A disk with an OSD, or else that OSD, and the time of a durable write of 4 KiB.
     CheckedDisk { path: String, flush_us: u64 }
     /// The cluster network to the next machine with an OSD.
     CheckedLink { to: String, round_trip_us: u32, mbit_per_s: u64, mtu: Option<u32>, card_mbit_per_s: Option<u32> }

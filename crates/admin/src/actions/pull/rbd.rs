@@ -189,17 +189,18 @@ impl Rbd {
         Ok(status.watchers.into_iter().next().map(|watcher| watcher.address))
     }
 
-    /// When the header last changed, as it does whenever a client opens the image for writing. RBD's own time of
-    /// modification moves only once a minute, and not for a rollback. `None` if there are clones, which change it too.
-    pub async fn header_time(&self, image: &Spec, info: &Info) -> anyhow::Result<Option<String>> {
+    pub async fn has_clones(&self, image: &Spec) -> anyhow::Result<bool> {
         let clones: Vec<serde::de::IgnoredAny> = self.read(&["children", "--all"], image).await?;
-        if !clones.is_empty() {
-            return Ok(None);
-        }
+        Ok(!clones.is_empty())
+    }
+
+    /// When the header last changed, as it does whenever a client opens the image for writing. RBD's own time of
+    /// modification moves only once a minute, and not for a rollback.
+    pub async fn header_time(&self, image: &Spec, info: &Info) -> anyhow::Result<String> {
         let (header, place) =
             (format!("rbd_header.{}", info.id), Spec { image: String::new(), ..image.clone() });
         let line = checked(self.start("rados", &["stat2", &header], &place)?.wait_with_output().await?)?;
-        Ok(Some(String::from_utf8_lossy(&line).into_owned()))
+        Ok(String::from_utf8_lossy(&line).into_owned())
     }
 
     pub async fn has_changed_since(&self, image: &Spec, snap: &Snap) -> anyhow::Result<bool> {

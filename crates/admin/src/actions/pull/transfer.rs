@@ -37,10 +37,11 @@ struct Record {
 }
 
 /// What shows cheaply that an image has changed.
-#[derive(Serialize, Deserialize)]
-struct Outline {
-    settings: (u64, Vec<Snap>, image::Metadata),
-    header_time: Option<String>,
+#[derive(PartialEq, Serialize, Deserialize)]
+enum Outline {
+    HeaderTime(String),
+    /// For an image with clones, which change its header too: size, snapshots and metadata.
+    Settings(u64, Vec<Snap>, image::Metadata),
 }
 
 pub struct Transfer<'a> {
@@ -328,15 +329,19 @@ impl<'a> Transfer<'a> {
         self.remove_temporary(None).await?;
         let (rbd, source) = (self.rbd, &self.source);
         let info = rbd.info(source).await?;
-        let mut snaps = rbd.snapshots(source).await?;
-        snaps.retain(|snap| !snap.name.starts_with(TEMPORARY));
-        let now = Outline {
-            settings: (info.size, snaps, rbd.metadata(source).await?),
-            header_time: rbd.header_time(source, &info).await?,
+        let has_clones = match &self.record.left {
+            Some(left) => matches!(left, Outline::Settings(..)),
+            None => rbd.has_clones(source).await?,
         };
-        let has_changed = self.record.left.as_ref().is_some_and(|left| {
-            left.settings != now.settings || left.header_time.is_some() && left.header_time != now.header_time
-        });
+        // To list the metadata, `rbd` opens the image for writing.
+        let now = if has_clones {
+            let mut snaps = rbd.snapshots(source).await?;
+            snaps.retain(|snap| !snap.name.starts_with(TEMPORARY));
+            Outline::Settings(info.size, snaps, rbd.metadata(source).await?)
+        } else {
+            Outline::HeaderTime(rbd.header_time(source, &info).await?)
+        };
+        let has_changed = self.record.left.as_ref().is_some_and(|left| *left != now);
         ensure!(
             !has_changed
                 && info.modify_timestamp == self.record.modified
