@@ -97,7 +97,7 @@ qemu-system-x86_64 "$@" | sed 's/"erms": true/"erms": false/'
 
 #[test]
 fn a_vm_fails_over_after_an_update_has_taken_a_cpu_flag() {
-    let cluster = Cluster::new();
+    let cluster = Cluster::up("1GiB");
     // Outside /usr, the sandbox lets the wrapper run only what is in `lib` beside its directory.
     let prefix = tempfile::tempdir().unwrap();
     let copy = r#"chmod 755 "$0"; own=$(command -v qemu-system-x86_64); [[ $own == /usr/* ]] || cp -a "${own%/bin/*}" "$0/lib""#;
@@ -109,13 +109,14 @@ fn a_vm_fails_over_after_an_update_has_taken_a_cpu_flag() {
     };
     std::fs::create_dir(&bin).unwrap();
     install();
-    let mut up = cluster.command(&["up", "--detach", "--osd-size", "1GiB"]);
-    up.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
-    let (output, _ports) = crate::harness::ports::up(&mut up, &cluster.path(".cairn"));
+    // The first VM starts the agents, which inherit this path.
+    let line = "vm create web --disk 1MiB --memory 64MiB --cpus 1 --net none --cpu-flag -smep";
+    let mut create = cluster.command(&Vec::from_iter(line.split(' ')));
+    create.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
+    let output = tools::output(&mut create).unwrap();
     assert!(output.status.success(), "{output:?}");
 
     let run = |line: &str| cluster.ok(&Vec::from_iter(line.split(' ')));
-    run("vm create web --disk 1MiB --memory 64MiB --cpus 1 --net none --cpu-flag -smep");
     cluster.refused(&["vm", "set", "web", "--cpu-flag", "-smpe"], "no machine offers the CPU flag 'smpe'");
     let flags = || cluster.json(&["vm", "show", "web"])["current"]["cpu_flags"].to_string();
     soon("the guest has reported its flags", || flags().contains("erms") && !flags().contains("smep"));
