@@ -45,7 +45,9 @@ fn start_writer(host: &Host, image: &str) {
 const DESCRIBE: &str = r#"
 import hashlib, sys, rados, rbd
 conf, client, pool = sys.argv[1:]
-with rados.Rados(conffile=conf, rados_id=client) as cluster, cluster.open_ioctx(pool) as io:
+# Else reading counts as a use of the source.
+no_trace = {"rbd_atime_update_interval": "0"}
+with rados.Rados(conffile=conf, conf=no_trace, rados_id=client) as cluster, cluster.open_ioctx(pool) as io:
     for namespace in [""] + sorted(rbd.RBD().namespace_list(io)):
         io.set_namespace(namespace)
         for name in sorted(rbd.RBD().list(io)):

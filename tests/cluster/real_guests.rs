@@ -210,7 +210,7 @@ fn a_client_of_the_guides_share_writes_on_after_a_power_cut() {
     let site = Site::new(
         "debian",
         "cp -a root/ tree && echo 'ssh_genkeytypes: [ed25519]' >tree/etc/cloud/cloud.cfg.d/99_keys.cfg &&
-        mkfs.ext4 -q -d tree debian.qcow2 1G && rm -r tree",
+        mkfs.ext4 -q -d tree disk.raw 1G && qemu-img convert -O qcow2 disk.raw debian.qcow2 && rm -r tree disk.raw",
     );
     let first = &site.hosts.all()[0];
     std::fs::write(first.path("files.yaml"), guide.split("```").nth(1).unwrap().trim_start_matches("yaml\n"))
@@ -258,6 +258,12 @@ fn a_client_of_the_guides_share_writes_on_after_a_power_cut() {
     });
     sh(other, "cairn vm set files --probe tcp:2049");
     site.until("it is up again", || read(other, "vm history files")["events"][0]["state"] == "up");
+
+    client("cd /etc; python3 -m http.server 8080 >/dev/null 2>&1 &").unwrap();
+    sh(other, "cairn vm set client --probe http:8080/missing");
+    site.until("an error of HTTP counts", || outages(other, "vm client").concat().contains("404"));
+    sh(other, "cairn vm set client --probe http:8080/hostname");
+    site.until("a page counts", || read(other, "vm history client")["events"][0]["state"] == "up");
 }
 
 #[test]

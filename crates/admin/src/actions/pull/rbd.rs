@@ -13,11 +13,13 @@ use tokio::io::BufReader;
 use tokio::process::{Child, ChildStdout, Command};
 
 /// Without the first three, `rbd` waits for ever.
-const OPTIONS: [&str; 4] = [
+const OPTIONS: [&str; 5] = [
     "--client_mount_timeout=20",
     "--rados_mon_op_timeout=60",
     "--rados_osd_op_timeout=120",
     "--rbd_concurrent_management_ops=16",
+    // Else reading changes the header, which then looks used.
+    "--rbd_atime_update_interval=0",
 ];
 const BUFFER_LEN: usize = 1 << 20;
 
