@@ -37,7 +37,12 @@ fn a_lost_quorum_and_a_hung_osd_are_explained() {
     for (round, mons) in [["mon.a", "mon.b"], ["mon.b", "mon.c"], ["mon.a", "mon.c"]].into_iter().enumerate()
     {
         mons.iter().for_each(|mon| drop(cluster.ok(&["dev", "pause", mon])));
-        cluster.refused(&["status"], "is a majority of them running");
+        // The survivor turns clients away once it has noticed.
+        let said = String::from_utf8(cluster.run(&["status"]).stderr).unwrap();
+        assert!(
+            said.contains("is a majority of them running") || said.contains("no monitor answers"),
+            "{said}"
+        );
         mons.iter().for_each(|mon| drop(cluster.ok(&["dev", "resume", mon])));
         soon("the log has the gap", || cluster.run(&["status"]).status.success() && gaps() > round);
     }

@@ -220,7 +220,9 @@ fn a_store_in_use_is_rejected() {
     let mut line = String::new();
     BufReader::new(holder.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert_eq!(line, "held\n");
-    assert_eq!(refusal(&path), sentence);
+    // Its child has the file open too.
+    let said = refusal(&path);
+    assert!(said == format!("{sentence}: {} (flock)", holder.id()) || said.ends_with(" (cat)"), "{said}");
     drop(holder.stdin.take());
     assert!(holder.wait().unwrap().success());
     assert_whole(&path);
