@@ -61,6 +61,7 @@ with rados.Rados(conffile=conf, conf=no_trace, rados_id=client) as cluster, clus
 "#;
 
 #[test]
+#[ignore = "runs rbd for minutes"]
 fn a_pool_arrives_as_it_was_whenever_the_pull_is_killed() {
     let hosts = beside_ceph();
     let host = &hosts.all()[0];
