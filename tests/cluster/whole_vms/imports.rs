@@ -217,7 +217,8 @@ fn a_uefi_disk_without_its_variables_starts_its_loader() {
     for command in ["import 100.conf --start", "create web --from disk.raw --uefi --memory 256MiB --cpus 1"] {
         sh(host, &format!("cairn vm {command}"));
         let (_keys, lines) = terminal(host, "web");
-        let said = std::iter::repeat_with(|| lines.recv_timeout(SOON).unwrap())
+        // The firmware is silent while it reads the kernel, in small pieces.
+        let said = std::iter::repeat_with(|| lines.recv_timeout(5 * SOON).unwrap())
             .find(|line| line.contains("starting Boot"));
         assert!(said.as_ref().unwrap().contains("grubx64.efi"), "{command}: {said:?}");
         sh(host, "cairn vm stop web && cairn vm rm web --disks");
