@@ -86,7 +86,7 @@ test('an image has a page whatever its name, and shrinks only after its name was
   const name = 'a#b?c';
   const size = () => json('image', 'info', `vms/${name}`).size;
   await change(page, 'Create an image', { Name: name, 'Size in GiB': '99MiB' });
-  await page.getByRole('link', { name: `vms/${name}` }).click();
+  await page.getByRole('table', { name: 'Images', exact: true }).getByRole('link', { name: `vms/${name}` }).click();
   await page.getByText('99 MiB').waitFor();
   await change(page, 'Create a snapshot', { Name: 'large' });
   await press(page, 'Resize');

@@ -98,8 +98,8 @@ export async function change(page, button, values = {}) {
   assert.equal(await dialog.isVisible() ? await dialog.getByRole('alert').innerText() : '', '', button);
 }
 
-/** The row of a table that begins with a text. @param {import('playwright-core').Page} page @param {string} name */
-export const row = (page, name) => page.getByRole('row').filter({ has: page.getByRole('cell', { name, exact: true }).first() });
+/** The row of a table that begins with a text. A busy image is listed twice. @param {import('playwright-core').Page} page @param {string} name */
+export const row = (page, name) => page.getByRole('table', { name: /^(?!Busiest images)/ }).getByRole('row').filter({ has: page.getByRole('cell', { name, exact: true }).first() });
 
 /** All screens, as the menu names them. @param {import('playwright-core').Page} page */
 export const screens = (page) => page.getByRole('navigation').getByRole('link').evaluateAll((links) => links.map((link) => link.getAttribute('href') ?? ''));

@@ -46,7 +46,7 @@ test('images are created, resized and removed, with their snapshots', () => visi
   await change(page, 'Resize vms/disk', { 'Size in GiB': '2' });
   await row(page, 'vms/disk').getByRole('cell', { name: '2 GiB' }).waitFor();
 
-  await page.getByRole('link', { name: 'vms/disk' }).click();
+  await page.getByRole('table', { name: 'Images', exact: true }).getByRole('link', { name: 'vms/disk' }).click();
   await change(page, 'Create a snapshot', { Name: 'monday' });
   await row(page, 'monday').waitFor();
   const saved = page.waitForEvent('download');
@@ -79,7 +79,7 @@ test('a file becomes an image with the same bytes', () => visit('/storage', asyn
   await answer(page, {});
   await row(page, 'vms/debian.iso').getByRole('cell', { name: '9 MiB' }).waitFor();
   assert.deepEqual(asks, [true, true]);
-  await page.getByRole('link', { name: 'vms/debian.iso' }).click();
+  await page.getByRole('table', { name: 'Images', exact: true }).getByRole('link', { name: 'vms/debian.iso' }).click();
   const link = page.getByRole('link', { name: 'Download', exact: true });
   const { headers } = await page.evaluate(async (url) => {
     const answer = await fetch(url, { method: 'HEAD' });

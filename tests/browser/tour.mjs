@@ -65,7 +65,7 @@ test('a bridged VM is installed, migrates under ping, and outlives its machine',
   await press('Upload a file');
   await dialog.getByLabel('File', { exact: true }).setInputFiles(installer(GUEST));
   await answer(page, { Pool: 'guests' });
-  await main.getByRole('link', { name: 'guests/installer.iso' }).waitFor();
+  await main.getByRole('table', { name: 'Images', exact: true }).getByRole('link', { name: 'guests/installer.iso' }).waitFor();
   await reached('upload');
 
   await tree.getByRole('link', { name: 'n1', exact: true }).click();

@@ -73,6 +73,8 @@ impl Chart<'_> {
             r#"<svg viewBox="0 0 {width} {height}" role="img" aria-label="{y_title} over {x_title}">"#
         );
         let ends = self.bands.iter().skip(1).map(|(from, _)| x_of(*from)).chain([right]);
+        // They follow all bands, which would cover the longer ones.
+        let mut names = String::new();
         for (at, ((from, name), end)) in self.bands.iter().zip(ends).enumerate() {
             let (x, y, name) = (x_of(*from), top + 10.0 + 11.0 * (at % 3) as f64, escaped(name));
             let _ = write!(
@@ -82,8 +84,9 @@ impl Chart<'_> {
                 end - x,
                 bottom - top
             );
-            let _ = write!(out, r#"<text class="tiny" x="{:.1}" y="{y}">{name}</text>"#, x + 2.0);
+            let _ = write!(names, r#"<text class="tiny" x="{:.1}" y="{y}">{name}</text>"#, x + 2.0);
         }
+        out += &names;
         for y in &ys {
             let (at, text) = (y_of(*y), label(*y));
             let _ = write!(out, r#"<path class="grid" d="M{left} {at:.1}H{right}"/>"#);
