@@ -38,7 +38,9 @@ fn a_lost_quorum_and_a_hung_osd_are_explained() {
     {
         mons.iter().for_each(|mon| drop(cluster.ok(&["dev", "pause", mon])));
         // The survivor turns clients away once it has noticed.
-        let said = String::from_utf8(cluster.run(&["status"]).stderr).unwrap();
+        let status = cluster.run(&["status"]);
+        let said = String::from_utf8(status.stderr).unwrap();
+        assert_eq!(status.status.code(), Some(1), "{said}");
         assert!(
             said.contains("is a majority of them running") || said.contains("no monitor answers"),
             "{said}"
