@@ -22,13 +22,14 @@ pub use restart::RestartNode;
 pub use upgrade::Upgrade;
 
 use cairn_balance::shards;
+use cairn_crush::layout::Layout;
 use cairn_crush::placement::{OsdState, Osds, Overrides, PgMapping, Placement, Pool};
 use cairn_crush::{NO_ITEM, Placer, Scratch, binary};
 use cairn_ha::State;
 use cairn_mon_api::{
     NodeMap, NodeReport, NodeStatus, OsdCommand, Request, Status, StopCheck, TreeNode, Versions, Work,
 };
-use cairn_types::{Digest, HostName, MonMap, OsdId, OsdMap, PgState, Weight};
+use cairn_types::{Digest, HostName, MonMap, OsdId, OsdMap, PgProblem, PgState, Weight};
 use std::collections::BTreeMap;
 
 /// Time for which a placement group may be inactive before a job takes it for lost rather than for changing.
@@ -172,9 +173,29 @@ impl Seen {
         self.are_all_pgs(|state| state.has(PgState::ACTIVE | PgState::CLEAN))
     }
 
-    /// Lost PGs stay so until `cairn pg give-up`, which needs the new disks first.
-    fn is_clean_or_lost(&self) -> bool {
-        self.are_all_pgs(|state| state.has(PgState::ACTIVE | PgState::CLEAN) || state.has(PgState::LOST))
+    /// Whether an OSD has all that belongs on it. Other OSDs may be down, as those with their logs on the same dead disk,
+    /// and lost PGs stay so until `cairn pg give-up`, which needs the new disks first.
+    fn is_filled(&self, osd: OsdId) -> bool {
+        let is_settled =
+            |state: PgState| state.has(PgState::ACTIVE | PgState::CLEAN) || state.has(PgState::LOST);
+        if self.are_all_pgs(is_settled) {
+            return true;
+        }
+        let (Some(digest), Ok(layout)) = (&self.digest, Layout::of(&self.osd_map)) else { return false };
+        let is_known = self.osd_map.osds.get(&osd).is_some_and(|info| info.up_from <= digest.osdmap_epoch)
+            && digest.pg_total() == self.status.pg.total
+            && digest.pgs_where(|state| !is_settled(state)) <= digest.problems.len() as u64;
+        let moving = PgState::RECOVERING | PgState::RECOVERY_WAIT | PgState::RECOVERY_TOOFULL;
+        let moving =
+            moving | PgState::BACKFILLING | PgState::BACKFILL_WAIT | PgState::REMAPPED | PgState::STALE;
+        let has = |pg: &PgProblem| {
+            pg.state.has(PgState::LOST)
+                || pg.state.has(PgState::ACTIVE) && !pg.state.has_any(moving) && pg.acting.contains(&osd)
+        };
+        let mut own =
+            digest.problems.iter().filter(|pg| layout.set(pg.pg, &mut Scratch::new()).contains(&osd.0));
+        let waits_for_others = self.osd_map.osds.values().any(|info| info.is_in() && !info.up);
+        waits_for_others && is_known && own.all(has)
     }
 
     fn are_all_pgs(&self, test: impl Fn(PgState) -> bool) -> bool {
@@ -223,7 +244,7 @@ impl Seen {
     /// Says why the shards or the bytes of these OSDs could not move to others, and what to do.
     fn lacks_space_without(&self, osds: &[OsdId]) -> Option<String> {
         let map = &self.osd_map;
-        let layout = cairn_crush::layout::Layout::of(map).ok()?;
+        let layout = Layout::of(map).ok()?;
         if let Some(shortage) = shards::shortages(map, &layout, osds).first() {
             return Some(format!(
                 "{shortage}: add a machine first, or change the code with `cairn pool set POOL coding`"
@@ -259,7 +280,7 @@ impl Seen {
             );
             mapping.raw.iter().filter(|osd| **osd != NO_ITEM).count()
         };
-        let layout = cairn_crush::layout::Layout::of(map).ok()?;
+        let layout = Layout::of(map).ok()?;
         let lacks = |(id, pool): &(&cairn_types::PoolId, &cairn_types::Pool)| {
             let place = Pool::of_map(**id, pool);
             (0..pool.pg_num).any(|seed| places(&after, &place, seed) < places(&before, &place, seed))

@@ -354,7 +354,7 @@ impl Plan for ReplaceOsd {
         match info.uuid {
             Some(_) if info.uuid == old => self.retire_checked(seen, &node),
             // The others of a dead disk would keep the cluster from becoming clean.
-            Some(_) if seen.is_up(osd) && (seen.is_clean_or_lost() || self.all.last() != Some(&osd)) => {
+            Some(_) if seen.is_up(osd) && (seen.is_filled(osd) || self.all.last() != Some(&osd)) => {
                 Step::Done
             }
             Some(_) if !seen.is_up(osd) => Step::Wait(format!(

@@ -388,6 +388,26 @@ fn a_new_disk_is_not_waited_for_by_pgs_that_are_lost() {
 }
 
 #[test]
+fn a_new_disk_is_filled_although_another_osd_is_down() {
+    let degraded = PgState::ACTIVE | PgState::DEGRADED;
+    for (state, acting, is_filled) in
+        [(degraded, [0, 1], true), (degraded | PgState::RECOVERING, [0, 1], false), (degraded, [0, 2], false)]
+    {
+        let mut seen = cluster(3);
+        edit(&mut seen.osd_map.osds, OsdId(2), |info| info.up = false);
+        seen.status.pg.states = [(state, PGS.into())].into();
+        let (digest, acting) = (seen.digest.as_mut().unwrap(), acting.map(OsdId).to_vec());
+        digest.pg_states = [(state, PGS.into())].into();
+        let problem = |seed| {
+            let pg = PgId { pool: PoolId(1), seed };
+            PgProblem { pg, state, acting: acting.clone(), for_ms: 0, blocked_by: Vec::new() }
+        };
+        digest.problems = (0..PGS).map(problem).collect();
+        assert_eq!(seen.is_filled(OsdId(1)), is_filled, "{state} on {acting:?}");
+    }
+}
+
+#[test]
 fn an_osd_that_is_marked_lost_is_replaced_although_pgs_lack_it() {
     for is_lost in [false, true] {
         let mut seen = cluster(3);
