@@ -17,7 +17,11 @@ test('every link leads somewhere, and every button asks before it changes anythi
     for (const path of paths) {
       await page.goto(path);
       await loaded(page);
-      const links = await page.locator('a[href^="/"]:not([download])').evaluateAll((found) => found.map((link) => link.getAttribute('href') ?? ''));
+      // The busiest images of the last seconds include those that earlier tests have removed.
+      const busiest = page.getByRole('table', { name: 'Busiest images' }).getByRole('link');
+      const targets = (/** @type {Element[]} */ found) => found.map((link) => link.getAttribute('href') ?? '');
+      const past = await busiest.evaluateAll(targets);
+      const links = (await page.locator('a[href^="/"]:not([download])').evaluateAll(targets)).filter((link) => !past.includes(link));
       // Each chart leads to all others, with each period: those of the first one are enough. So are the tabs of one machine.
       if (!/^\/figures\?|^\/machine\?name=n[23]/.test(path)) links.forEach((link) => paths.add(link));
       const all = page.getByRole('main').getByRole('button');
