@@ -543,8 +543,9 @@ impl Peers {
         let is_same = |peer: &&mut Peer| self.receivers.get(&osd).is_some_and(|r| r.from.0 == peer.addr);
         let Some(peer) = self.peers.get_mut(&osd).filter(is_same) else { return };
         let Some(shared) = self.conns.get_mut(&conn).filter(|shared| !shared.greeted) else { return };
-        if was_shared || osd < self.whoami || matches!(peer.sender.connection, Connection::Idle(_)) {
-            let before = peer.sender.conn();
+        // An attempt that began during a fault of the network may hang for seconds after the repair.
+        let before = peer.sender.conn();
+        if was_shared || osd < self.whoami || before.is_none() {
             shared.greeted = true;
             peer.sender.greet(conn, incarnation, peer.addr, out);
             before.into_iter().for_each(|conn| self.close(now, conn, out));
