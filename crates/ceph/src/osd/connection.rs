@@ -11,7 +11,7 @@ use super::window::Window;
 use crate::Message;
 use cairn_core::Steady;
 use cairn_types::{Epoch, PgId, PoolId, SessionId};
-use cairn_wire::op::{NotifyAck, OpKind, OpReply, OpRequest, WatchEvent};
+use cairn_wire::op::{NotifyAck, OpFlags, OpKind, OpReply, OpRequest, WatchEvent};
 use cairn_wire::{ErrorCode, Payload};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -262,6 +262,10 @@ impl Connection {
             pending.hash_bits = hash_bits;
             return true;
         }
+        if pending.header.may_be_for_replica() && pending.request.native.is_simple_read() {
+            pending.request.native.flags.0 |= OpFlags::REPLICA_READ.0;
+            return true;
+        }
         self.share_maps();
         if let Some(read) = self.remove(tid).filter(|pending| pending.header.may_be_for_replica()) {
             // The client then asks the primary.
@@ -307,8 +311,13 @@ impl Connection {
         }
         let Some(pending) = self.pending.get(&tid) else { return };
         let waits = |why: &Refusal| *why == Refusal::TryAgain || pending.request.waits_for_space;
-        if let Some(why) = Refusal::of(reply.code, &reply.results).filter(waits) {
-            let key = pending.key();
+        let (key, refusal) = (pending.key(), Refusal::of(reply.code, &reply.results).filter(waits));
+        let is_for_primary = pending.request.native.flags.contains(OpFlags::REPLICA_READ)
+            && ![ErrorCode::OK, ErrorCode::NOENT].contains(&reply.code);
+        if is_for_primary && let Some(read) = self.remove(tid) {
+            self.share_maps();
+            self.reply(&read.header, Outcome::bare(ErrorCode::AGAIN));
+        } else if let Some(why) = refusal {
             self.timers.extend(self.queues.get_mut(&key).map(|queue| (queue.refused(now, tid, why), key)));
             self.ready.insert(key);
         } else if let Some(Pending { header, request, hash_bits }) = self.remove(tid) {

@@ -32,7 +32,21 @@ fn results_are_those_of_rados() {
     }
     let sparse = client.ask(world, "new", READ, Op::new(0x1205, &[2, 99], &[]));
     assert_eq!(sparse.data, encoded(|out| out.u32(1).u64(2).u64(5).string("babab")));
-    assert_eq!(client.ask(world, "new", READ | BALANCE_READS, Op::read()).code, -11, "a replica sends it on");
+}
+
+#[test]
+fn a_replica_answers_reads_of_data_and_sends_all_else_to_the_primary() {
+    const AGAIN: i32 = -11;
+    let world = &mut World::new(1, 3);
+    world.start_all();
+    let mut client = Client::new(world, 1);
+    for written in 1..=20 {
+        assert_eq!(client.ask(world, "a", WRITE, Op::append(b"x")).code, 0);
+        let read = client.ask(world, "a", READ | BALANCE_READS, Op::read());
+        assert_eq!((read.code, read.data.len()), (0, written));
+    }
+    assert_eq!(client.ask(world, "absent", READ | BALANCE_READS, Op::read()).code, -2);
+    assert_eq!(client.ask(world, "a", READ | BALANCE_READS, Op::new(0x1220, &[0, 1], b"x")).code, AGAIN);
 }
 
 #[test]
