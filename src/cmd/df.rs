@@ -47,6 +47,13 @@ fn text(space: &Space) -> String {
         bytes(space.used_bytes),
         bytes(space.total_bytes)
     );
+    for room in &space.rooms {
+        out += &if room.dark {
+            format!("Room {} is dark.\n", room.name)
+        } else {
+            format!("Room {}: {} of {} in use.\n", room.name, bytes(room.used_bytes), bytes(room.total_bytes))
+        };
+    }
     for pool in &space.pools {
         if let Some(coding) = &pool.coding {
             out += &format!("{}: {}.\n", pool.name, coding.summary);

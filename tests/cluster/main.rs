@@ -63,6 +63,7 @@ mod recovery;
 mod reference;
 mod releases;
 mod rights;
+mod rooms;
 mod schedules;
 mod scripts;
 mod scrub;

@@ -237,6 +237,7 @@ const NEED_MORE: &[&str] = &[
     "metrics grafana",
     "backup serve",
     "cluster shutdown",
+    "cluster stretch",
     "encryption unlock",
     "ha lease",
     "ha whatif",

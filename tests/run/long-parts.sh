@@ -10,7 +10,7 @@ step crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 step profiles 20 "simulated clusters on fresh seeds: heavy, wide, images, full, growth and hard-disks"
 step coded 4 "simulated clusters whose erasure code changes, or whose power is cut 200 times, and that then lose disks"
 step paths 3 "simulated clusters with the fast path on, off and at random, on fresh seeds"
-step partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
+step partial 4 "simulated clusters that must serve during a partial fault of the network or the loss of a room, on fresh seeds"
 step ageing 4 "simulated clusters whose index is filled by snapshots and discards, on fresh seeds"
 step sectors 3 "1,000 bad sectors in simulated clusters, and 30 in real ones"
 step space 4 "2,000 simulated clusters with unequal, full disks whose code changes, on fresh seeds"
@@ -26,6 +26,7 @@ step counts 2 "the instructions of a read and a write in OSDs of all sizes and i
 step thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 step growth 1 "a cluster grows from 3 to 12 unequal OSDs under fio, and is filled to 85 % of its raw space"
 step processes 8 "real clusters: thousands of snapshots, twenty failovers and twenty live migrations"
+step rooms 3 "two rooms with a delayed link lose a room, the link, the witness and a disk, under writers and a guest"
 step operators 1 "2,000 random operator actions by command and API, on a fresh seed"
 step scripts 1 "a script without a sleep goes from nothing to a running VM, 30 times"
 step browser 2 "in Chromium alone, from empty disks to a failover; and every screen with 3 and with 300 VMs"
@@ -147,7 +148,7 @@ run_round() {
       fresh "$seed" 10000000 long -p cairn-crush mapping_oracle
       ;;
     profiles:*) simulate "$(turn heavy wide images full growth hard-disks)" ;;
-    partial:*) simulate "$(turn partial partial-wide)" ;;
+    partial:*) simulate "$(turn partial partial-wide rooms)" ;;
     paths:*) simulate "$(turn light images heavy)" --compare-paths ;;
     counts:1) benches/counts/run ;;
     counts:2) benches/counts/clients ;;
@@ -164,6 +165,7 @@ run_round() {
     procedures:*) fresh "$seed" 1000 long -p cairn-admin vm::simulation ;;
     guest:*) SEED=$seed tests/run/guest ;;
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
+    rooms:*) ignored 'test(/^rooms::/)' --no-capture ;;
     growth:*) ignored 'test(/^growth::/)' --no-capture ;;
     ceph-tests:*) tests/run/ceph "$(turn python import_export diff test_lock_fence libvirt)" ;;
     folding:*) tests/run/folding ;;
@@ -193,7 +195,7 @@ run_round() {
     rolling:*) ignored 'test(/^upgrades::/) - test(::features::)' --no-capture ;;
     features:*) ignored 'test(/^upgrades::features::/)' --no-capture ;;
     processes:*)
-      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
+      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|rooms|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
         --cargo-profile release --no-capture
       ;;
     *) echo "the step $1 has no command" >&2 && return 1 ;;

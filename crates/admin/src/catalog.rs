@@ -3,8 +3,8 @@
 use crate::actions::{
     auth, backup, backup_job, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config,
     crash, crush, encryption, firewall, image, limits, loss, mirror, mon, network, node, node_check, notify,
-    osd, osd_disk, peer, pg, pool, power, pull, rule, schedule, snap, transfer, trash, unfound, upgrade,
-    user,
+    osd, osd_disk, peer, pg, pool, power, pull, rule, schedule, snap, stretch, transfer, trash, unfound,
+    upgrade, user,
 };
 use crate::call::{parser, schema};
 use crate::vm::actions as vm;
@@ -89,6 +89,7 @@ pub static ALL: &[Entry] = entries! {
     ceph: Enable, Disable;
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;
+    stretch: Stretch;
     config: Set, Remove, Ratios;
     crash: Archive;
     crush: Class, Rack, SetWeight, Set;

@@ -32,7 +32,7 @@ pub struct Forecast {
     pub fullest_ratio: Option<f64>,
     /// Mixed device classes, and weaker failure domains.
     pub warnings: Vec<String>,
-    /// For a change of the code: what it gains, what it survives, and when it begins.
+    /// For a change of the code or of the rooms: what it gains, what it costs, and when it begins.
     pub notes: Vec<String>,
 }
 
@@ -181,7 +181,10 @@ pub fn overwrites_without(
     }
     let layout = Layout::of(map)?;
     let of_machine = cairn_balance::space::machines(layout.crush()).remove(name).filter(|_| osds.is_empty());
-    let off = of_machine.map_or(osds.to_vec(), |osds| osds.into_iter().map(OsdId).collect());
+    let of_room =
+        map.stretch.as_ref().and_then(|stretch| stretch.room_named(name)).map(|room| room.osds().collect());
+    let off =
+        of_room.or(of_machine.map(|osds| osds.into_iter().map(OsdId).collect())).unwrap_or(osds.to_vec());
     let survey = Survey::new(map, &layout, digest);
     let now = survey.unchanged(&layout);
     let sentence = |(id, pool): (&_, &cairn_types::Pool)| {

@@ -4,7 +4,7 @@
 //! leader knows them. If [`problems`] and [`without_storage`] find none, every VM that restarts runs again after the
 //! loss of any one machine.
 
-use crate::placement::{Planner, after_relocations, restart_in_place};
+use crate::placement::{Planner, after_relocations, restart_in_place, whatif};
 use crate::{Canary, Halt, Leave, Machines, NoPlace, Phase, Restart, State, Vm, VmName};
 use cairn_types::{HealthCode, HostName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +48,14 @@ pub fn problems(state: &State, machines: Option<&Machines>, now: Timestamp) -> V
     for (node, name, why) in all {
         let what = format!("VM {name} has no other place if {node} fails: it {why}");
         add(HealthCode::VmUnprotected, what, remedy(&name, &state.vms[&name], &why));
+    }
+    // While a room is lost, so would be the quorum with the other.
+    let rooms: BTreeSet<&HostName> = machines.keys().filter_map(|node| state.sites.rooms.get(node)).collect();
+    for room in rooms.iter().filter(|_| rooms.len() > 1) {
+        for (name, why) in stranded_without(state, machines, room).filter(|(name, _)| !named.contains(name)) {
+            let what = format!("VM {name} has no other place if room {room} fails: it {why}");
+            add(HealthCode::VmUnprotected, what, remedy(&name, &state.vms[&name], &why));
+        }
     }
     for (name, vm, node) in placed(state).filter(|(_, vm, _)| vm.placement.phase == Phase::Relocate) {
         if let Some(to) = vm.placement.why.returns_to()
@@ -162,6 +170,24 @@ fn stranded(state: &State, machines: &Machines) -> impl Iterator<Item = (HostNam
         plans.flat_map(|(node, plan)| plan.into_iter().map(move |(vm, place)| (node.clone(), vm, place)));
     all.filter(|(_, vm, _)| !is_lost(&state.vms[vm]))
         .filter_map(|(node, vm, place)| Some((node, vm, place.err()?)))
+}
+
+fn stranded_without(
+    state: &State,
+    machines: &Machines,
+    room: &HostName,
+) -> impl Iterator<Item = (VmName, NoPlace)> {
+    let plan = whatif(state, machines, room).into_iter().filter(|(vm, _)| !is_lost(&state.vms[vm]));
+    plan.filter_map(|(vm, place)| Some((vm, place.err()?)))
+}
+
+/// Returns what VMs would suffer if all machines of a room were switched off now.
+pub fn room_stop_risks(state: &State, machines: Option<&Machines>, room: &HostName) -> Vec<String> {
+    let mut there = placed(state).filter(|(.., node)| state.sites.is_at(node, room));
+    let Some(machines) = machines else { return Vec::from_iter(there.next().map(|_| UNCHECKED.into())) };
+    let stranded = stranded_without(state, machines, room).map(|(vm, why)| no_other_place(&vm, &why));
+    let unprotected = there.filter(|(_, vm, _)| vm.spec.restart == Restart::Never);
+    stranded.chain(unprotected.map(|(vm, _, node)| not_restarted(vm, node))).collect()
 }
 
 /// Returns what VMs would suffer if a machine were shut down or switched off now. Machines without a risk are left out.

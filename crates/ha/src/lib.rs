@@ -36,5 +36,5 @@ pub use refusal::Refusal;
 pub use report::{Feature, Halt, Host, Line, Note, Status};
 pub use state::{
     Batch, Command, CpuUse, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Processor, Reason,
-    Requested, Restart, Rule, Shutdown, Spec, Startup, State, Step, Vm,
+    Requested, Restart, Rule, Shutdown, Sites, Spec, Startup, State, Step, Vm,
 };

@@ -115,7 +115,7 @@ pub enum Query {
     Vms,
     /// One VM with its hardware.
     Vm(cairn_ha::VmName),
-    /// Where the VMs of a machine would go if it were lost now.
+    /// Where the VMs of a machine or a room would go if it were lost now.
     VmWhatIf(HostName),
     /// The targets of notices without their secrets, and what they have been told.
     Notices,
@@ -173,6 +173,9 @@ pub enum Query {
     /// Entries of the cluster log.
     #[serde(with = "VariantSince::<4>")]
     Log(crate::log::LogQuery),
+    /// Like [`Query::NodeStopChecks`], for each room of a stretched cluster.
+    #[serde(with = "UnitSince::<4>")]
+    RoomStopChecks,
 }
 
 /// The result of a query.

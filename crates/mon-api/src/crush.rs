@@ -1,7 +1,7 @@
 //! Edits of the live CRUSH map.
 
 use bytes::Bytes;
-use cairn_types::{OsdId, PoolId, Weight};
+use cairn_types::{OsdId, PoolId, VariantSince, Weight};
 use serde::{Deserialize, Serialize};
 
 /// Changes that take effect together. They are refused if a pool would lose the place of a copy.
@@ -32,6 +32,20 @@ pub enum CrushChange {
     PoolRule { pool: PoolId, rule: RuleSpec },
     /// Gives a pool the rule with this name.
     PoolRuleNamed { pool: PoolId, rule: String },
+    /// Adds a host without OSDs, so that it can have a rack, unless it exists.
+    #[serde(with = "VariantSince::<4>")]
+    Host(String),
+    /// Stretches the cluster and all its pools over two rooms, or undoes that.
+    #[serde(with = "VariantSince::<4>")]
+    Stretch(Option<StretchSpec>),
+}
+
+/// The rooms that an operator has named.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StretchSpec {
+    /// Each room with its machines, the preferred one first.
+    pub rooms: [(String, Vec<String>); 2],
+    pub witness: String,
 }
 
 /// A rule that puts each copy into another failure domain.
@@ -41,11 +55,14 @@ pub struct RuleSpec {
     pub root: String,
     /// The device class to use; `None` for all.
     pub class: Option<String>,
-    /// A bucket type such as `host`, or `osd`.
+    /// A bucket type such as `host`, `osd`, or [`RuleSpec::ROOMS`].
     pub failure_domain: String,
 }
 
 impl RuleSpec {
+    /// The failure domain of a stretched cluster: two machines in each of two rooms.
+    pub const ROOMS: &str = "rooms";
+
     /// The name of the rule, such as `default_host_ssd`.
     pub fn name(&self) -> String {
         let class = self.class.as_ref().map_or(String::new(), |class| format!("_{class}"));

@@ -3,8 +3,8 @@
 //! `docs/internals/disk-keys.md` has the protocol.
 
 use cairn_types::{
-    BasicRecipients, HostName, KeyRecipients, Level, OsdId, OsdMap, OsdUuid, SharedMap, Since, Timestamp,
-    VariantSince,
+    BasicRecipients, HostName, KeyRecipients, Level, OsdId, OsdMap, OsdUuid, SharedMap, Since, Stretch,
+    Timestamp, VariantSince,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +101,9 @@ pub struct KeyPolicy {
     /// Basic protection. With it, `protection` is off.
     #[serde(default, with = "Since::<4>")]
     pub basic: Option<Basic>,
+    /// See [`KeyRecipients::barred`].
+    #[serde(default, with = "Since::<4>")]
+    pub barred: BTreeSet<[String; 2]>,
 }
 
 impl KeyPolicy {
@@ -124,7 +127,24 @@ impl KeyPolicy {
     pub fn recipients(&self) -> Option<KeyRecipients> {
         let holders = self.holders.iter().filter(|_| matches!(self.protection, Protection::Machines(_)));
         let holders = holders.map(|(name, holder)| (name.to_string(), holder.key)).collect();
-        Some(KeyRecipients::new(self.protection.recovery()?, holders))
+        let mut recipients = KeyRecipients::new(self.protection.recovery()?, holders);
+        let are_holders = |pair: &&[String; 2]| pair.iter().all(|name| recipients.holders.contains_key(name));
+        recipients.barred = self.barred.iter().filter(are_holders).cloned().collect();
+        Some(recipients)
+    }
+
+    /// The pairs of holders that may stand in one room. None is barred while no other pair could start an OSD.
+    pub fn pairs_in_one_room(&self, stretch: &Stretch) -> BTreeSet<[String; 2]> {
+        let names: Vec<&str> = self.holders.keys().map(HostName::as_str).collect();
+        let are_apart = |pair: &[&str; 2]| {
+            let rooms = pair.map(|name| stretch.room_of(name));
+            pair.contains(&stretch.witness.as_str())
+                || matches!(rooms, [Some(one), Some(other)] if one != other)
+        };
+        let pairs = names.iter().flat_map(|&one| names.iter().map(move |&other| [one, other]));
+        let (apart, together): (Vec<_>, Vec<_>) =
+            pairs.filter(|[one, other]| one < other).partition(are_apart);
+        together.into_iter().filter(|_| !apart.is_empty()).map(|pair| pair.map(str::to_owned)).collect()
     }
 
     /// The next step of an OSD on `machine` whose disk has slots for `has`, and of which the monitors have `recorded`.

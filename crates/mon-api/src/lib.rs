@@ -54,7 +54,7 @@ pub use auth::{AuthCommand, AuthList, Hypervisor, NamespaceGrants, PoolGrant};
 pub use call::{Answer, Call, CallTag, DaemonNews, Query, Reading};
 pub use cluster::{ClusterCommand, LockOwner};
 pub use config::{Config, ConfigCommand, ConfigSection, OPTIONS, OptionKind, OptionSpec};
-pub use crush::{CrushChange, CrushEdit, RuleSpec};
+pub use crush::{CrushChange, CrushEdit, RuleSpec, StretchSpec};
 pub use hardware::{Hardware, HardwareError};
 pub use maps::{MapBatch, Need, Publication};
 pub use mon::MonCommand;

@@ -116,6 +116,14 @@ impl MonClient {
         read!(self, Query::NodeStopChecks, Reading::NodeStopChecks)
     }
 
+    /// Asks whether the machine or the room with this name may be stopped now. `None` if there is neither.
+    pub async fn stop_check(&self, name: &str) -> Result<Option<StopCheck>, CallError> {
+        let is_room = self.osd_map().await?.stretch.is_some_and(|stretch| stretch.room_named(name).is_some());
+        let query = if is_room { Query::RoomStopChecks } else { Query::NodeStopChecks };
+        let checks: Result<BTreeMap<_, _>, CallError> = read!(self, query, Reading::NodeStopChecks);
+        Ok(checks?.remove(name))
+    }
+
     /// Asks whether these OSDs may be stopped now, all at once.
     pub async fn osd_stop_check(&self, osds: Vec<OsdId>) -> Result<StopCheck, CallError> {
         read!(self, Query::OsdStopCheck(osds), Reading::OsdStopCheck)

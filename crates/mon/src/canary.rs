@@ -27,5 +27,7 @@ cairn_types::canaries! {
         RejectionNotStored,
         /// Takes out a machine that serves if fewer machines are out then.
         RepairDownsServing,
+        /// The preferred room goes on although it lacks the newest writes.
+        PreferredRoomAlwaysWins,
     }
 }

@@ -38,8 +38,8 @@ impl Node {
         let next = self.state.decided.next();
         let rank = self.ledger.configs.at(next).and_then(|config| config.rank(self.id)).unwrap_or(0);
         let jitter = self.rng.below(self.timing.jitter);
-        self.election_at =
-            self.now + (self.timing.election + self.timing.rank_step * rank + jitter) * self.backoff_factor();
+        let wait = self.timing.election + self.timing.rank_step * rank + jitter + self.reluctance;
+        self.election_at = self.now + wait * self.backoff_factor();
     }
 
     /// Ends the current role and follows the leader of `following`, if any.
@@ -342,7 +342,7 @@ impl Node {
             let next = self.state.decided.next();
             let rank = self.ledger.configs.at(next).and_then(|config| config.rank(self.id)).unwrap_or(0);
             let jitter = self.rng.below(self.timing.rank_step);
-            self.election_at = self.now + self.timing.rank_step * rank + jitter;
+            self.election_at = self.now + self.timing.rank_step * rank + jitter + self.reluctance;
         }
     }
 }

@@ -74,6 +74,8 @@ pub struct Node {
     /// Time at which to act if no leader sends a message: a voter starts an election, other monitors ask for
     /// new entries.
     pub(crate) election_at: Steady,
+    /// Time by which this monitor lets others campaign first.
+    pub(crate) reluctance: std::time::Duration,
     pub(crate) attempt: u64,
     pub(crate) backoff: Backoff,
     /// The highest round seen in any message.
@@ -128,6 +130,7 @@ impl Node {
             relay: None,
             grants: Grants::blocked_until(boot_until),
             election_at: now,
+            reluctance: std::time::Duration::ZERO,
             attempt: 0,
             backoff: Backoff::default(),
             round_seen,
@@ -266,6 +269,11 @@ impl Node {
     #[must_use]
     pub fn leader(&self) -> Option<MonId> {
         self.leading().or(self.following).map(|ballot| ballot.leader)
+    }
+
+    /// Delays each later campaign of this monitor, so that a better placed one leads if it can.
+    pub fn set_reluctance(&mut self, reluctance: std::time::Duration) {
+        self.reluctance = reluctance;
     }
 
     /// Whether another monitor follows a leader that this one does not hear.

@@ -70,7 +70,7 @@ pub(crate) fn set(canary: Option<Canary>) {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 62] = [
+    pub const ALL: [(&'static str, Canary); 63] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -133,6 +133,7 @@ impl Canary {
         ("holders-not-inherited", Canary::Placement(Mon::HoldersNotInherited)),
         ("map-outlives-lock", Canary::Image(Image::MapOutlivesLock)),
         ("flatten-leaves-gaps", Canary::Image(Image::FlattenLeavesGaps)),
+        ("preferred-room-always-wins", Canary::Placement(Mon::PreferredRoomAlwaysWins)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -153,6 +154,7 @@ impl Canary {
             Canary::Image(_) | Canary::Pg(Group::StaleHandle | Group::OverlappingReadPasses) => {
                 Profile::Light
             }
+            Canary::Placement(Mon::PreferredRoomAlwaysWins) => Profile::Rooms,
             Canary::Coding(_) | Canary::Placement(Mon::HoldersNotInherited) => Profile::Coded,
             Canary::Placement(_)
             | Canary::NoHysteresis

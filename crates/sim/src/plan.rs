@@ -5,6 +5,7 @@ mod coding;
 mod growth;
 mod monitors;
 mod partial;
+mod rooms;
 
 use crate::network::{HostId, Weather};
 use crate::rng::Rng;
@@ -222,6 +223,8 @@ pub enum Deed {
     Code(Option<(u8, u8)>, bool),
     /// Raises the pool's `pg_num`.
     Split(u32),
+    /// Stretches the cluster over the rooms of its shape, and starts VMs.
+    Stretch,
 }
 
 /// A step and its time.
@@ -268,6 +271,7 @@ impl Step {
             Step::Operator(Deed::Grow(growth)) => growth.kind(),
             Step::Operator(Deed::Code(..)) => "erasure code",
             Step::Operator(Deed::Split(_)) => "split of shards",
+            Step::Operator(Deed::Stretch) => "stretched",
             Step::Operator(Deed::AddOsds) => "OSDs added",
             Step::Operator(Deed::NumberSnapshots(_)) => "snapshots numbered",
             Step::Partial(fault) => fault.kind(),
@@ -290,6 +294,7 @@ fn draw_faults(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
         Profile::Partial | Profile::PartialWide => {
             return partial::draw(rng, shape, shape.osds - shape.late_osds);
         }
+        Profile::Rooms => return rooms::draw(rng, shape),
         Profile::Narrow | Profile::Growth | Profile::HardDisks => rng.between(30, 90),
         Profile::Monitors => rng.between(60, 150),
         Profile::Light => rng.between(6, 20),
@@ -366,7 +371,7 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
         Profile::Coded => return coding::draw(rng, shape, osd, for_ms),
         Profile::Growth if rng.permille(550) => return growth::draw(rng, shape, osd),
         Profile::Growth => return draw_narrow(rng, shape, osd, process, for_ms),
-        Profile::Light | Profile::Heavy | Profile::Partial | Profile::PartialWide => {}
+        Profile::Light | Profile::Heavy | Profile::Rooms | Profile::Partial | Profile::PartialWide => {}
     }
     match rng.below(if profile == Profile::Light { 90 } else { 124 }) {
         0..=17 => Step::Kill { process, down_ms: for_ms },

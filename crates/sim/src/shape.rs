@@ -45,10 +45,13 @@ pub enum Profile {
     Coded,
     /// The faults of `Narrow` on hard disks, most of which have their logs on flash.
     HardDisks,
+    /// Two rooms and a witness, with VMs. A room, the link or the witness fails, and the cluster must serve meanwhile.
+    Rooms,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 13] = [
+    pub const ALL: [Profile; 14] = [
+        Profile::Rooms,
         Profile::HardDisks,
         Profile::Coded,
         Profile::Narrow,
@@ -80,12 +83,13 @@ impl std::str::FromStr for Profile {
             "ageing" => Ok(Profile::Ageing),
             "growth" => Ok(Profile::Growth),
             "hard-disks" => Ok(Profile::HardDisks),
+            "rooms" => Ok(Profile::Rooms),
             "coded" => Ok(Profile::Coded),
             "partial" => Ok(Profile::Partial),
             "partial-wide" => Ok(Profile::PartialWide),
             _ => Err(format!(
                 "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing, growth, \
-                 coded, hard-disks, partial or partial-wide"
+                 coded, hard-disks, rooms, partial or partial-wide"
             )),
         }
     }
@@ -103,6 +107,7 @@ impl std::fmt::Display for Profile {
             Profile::Wide => "wide",
             Profile::Ageing => "ageing",
             Profile::Growth => "growth",
+            Profile::Rooms => "rooms",
             Profile::Coded => "coded",
             Profile::HardDisks => "hard-disks",
             Profile::Partial => "partial",
@@ -171,6 +176,21 @@ pub struct HardDisks {
     pub has_flash_log: bool,
 }
 
+/// Two rooms: the racks 0 and 1. The witness has the rack [`Rooms::OUTSIDE`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rooms {
+    /// The rack of the preferred one.
+    pub preferred: u16,
+    /// Time that a message takes from one to the other, or to the witness, in microseconds.
+    pub delay_us: u64,
+    /// The number of what happens to them, in `plan::rooms`.
+    pub case: u64,
+}
+
+impl Rooms {
+    pub const OUTSIDE: u16 = 2;
+}
+
 /// The cluster of a run, and its load.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shape {
@@ -216,6 +236,8 @@ pub struct Shape {
     pub bulk: Option<Bulk>,
     /// The kind of all disks, if they are not flash.
     pub hard_disks: Option<HardDisks>,
+    /// The rooms, if the cluster is stretched.
+    pub rooms: Option<Rooms>,
     /// Whether clients only write single blocks, as fast as they can.
     pub floods: bool,
     /// Load that fills the index.
@@ -276,6 +298,7 @@ impl Shape {
                 return Shape::partial(seed, profile == Profile::PartialWide);
             }
             Profile::Coded => return Shape::coded(seed),
+            Profile::Rooms => return Shape::in_rooms(seed),
             Profile::HardDisks => return Shape::on_hard_disks(seed),
             Profile::Wide => (3, rng.between(60, 66)),
         };
@@ -323,6 +346,7 @@ impl Shape {
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 hard_disks: None,
+                rooms: None,
                 floods: false,
                 ageing: None,
                 grows: false,
@@ -355,6 +379,7 @@ impl Shape {
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 hard_disks: None,
+                rooms: None,
                 floods: false,
                 ageing: None,
                 grows: false,
@@ -391,6 +416,7 @@ impl Shape {
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 hard_disks: None,
+                rooms: None,
                 floods: false,
                 ageing: None,
                 grows: false,
@@ -426,6 +452,7 @@ impl Shape {
                 index_bytes: 8 << 30,
                 bulk: Some(Bulk::draw(rng)),
                 hard_disks: None,
+                rooms: None,
                 floods: false,
                 ageing: None,
                 grows: false,
@@ -439,7 +466,11 @@ impl Shape {
         let lockers = match profile {
             Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide | Profile::Ageing => 0,
             Profile::Light | Profile::Heavy => [0, 0, 1, 2][rng.below(4) as usize],
-            Profile::Coded | Profile::HardDisks | Profile::Partial | Profile::PartialWide => 0,
+            Profile::Coded
+            | Profile::HardDisks
+            | Profile::Rooms
+            | Profile::Partial
+            | Profile::PartialWide => 0,
             Profile::Images => rng.between(2, 3) as u16,
             Profile::Growth => u16::from(rng.permille(150)),
         };
@@ -470,6 +501,7 @@ impl Shape {
             index_bytes: if profile == Profile::Images { 4 * INDEX_BYTES } else { INDEX_BYTES },
             bulk: None,
             hard_disks: None,
+            rooms: None,
             floods: false,
             ageing: None,
             grows: false,
@@ -532,6 +564,52 @@ impl Shape {
             // Some runs outlast the time for which the monitors believe a report or a beacon.
             busy_ms: if rng.permille(50) { 90_000 } else { 20_000 },
             ..Shape::draw(seed, Profile::Narrow)
+        }
+    }
+
+    /// Two machines with monitors in each room, and further ones that make the rooms unequal. The last may only run VMs.
+    fn in_rooms(seed: u64) -> Shape {
+        let rng = &mut Rng::fork(seed, "rooms");
+        let mut racks = vec![0, 1, 0, 1, Rooms::OUTSIDE];
+        rng.shuffle(&mut racks[2..]);
+        let larger = rng.below(2) as u16;
+        racks.extend([&[][..], &[], &[0, 1], &[larger], &[larger; 4]][rng.below(5) as usize]);
+        let bare = (racks.len() > 5 && rng.permille(500)).then(|| racks.len() - 1);
+        let mut osds = 0;
+        let host = |(at, &rack): (usize, &u16)| {
+            let first = osds;
+            osds += if rack == Rooms::OUTSIDE || bare == Some(at) { 0 } else { 2 };
+            Host { id: HostId(at as u16), rack, mon: at < 5, osds: (first..osds).map(OsdId).collect() }
+        };
+        let (hosts, case) = (racks.iter().enumerate().map(host).collect(), rng.below(9));
+        Shape {
+            hosts,
+            mons: 5,
+            osds: osds as u16,
+            min_size: 2,
+            pg_num: rng.between(8, 16) as u32,
+            readers: 0,
+            objects: 16,
+            rooms: Some(Rooms { preferred: rng.below(2) as u16, delay_us: rng.between(1_000, 5_000), case }),
+            mgr: true,
+            scrubs: false,
+            busy_ms: if matches!(case, 0 | 1 | 4) { 25_000 } else { 35_000 },
+            // Each of up to 15 primaries holds a credit of it.
+            index_bytes: 8 * INDEX_BYTES,
+            ..Shape::draw(seed, Profile::Narrow)
+        }
+    }
+
+    /// The host whose paths to the other room a host shares. Clients and hosts without OSDs stand beside the first of a
+    /// room, but for the second client, which is outside.
+    pub fn uplink_of(&self, host: HostId) -> Option<&Host> {
+        match self.hosts.get(usize::from(host.0)) {
+            Some(host) if host.rack == Rooms::OUTSIDE => None,
+            Some(host) if host.osds.is_empty() => Some(&self.hosts[usize::from(host.rack)]),
+            Some(host) => Some(host),
+            None => {
+                [0, 2].iter().position(|client| self.client_host(*client) == host).map(|at| &self.hosts[at])
+            }
         }
     }
 

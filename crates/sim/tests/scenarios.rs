@@ -47,6 +47,7 @@ fn cluster_with(mons: u16) -> Shape {
         index_bytes: INDEX_BYTES,
         bulk: None,
         hard_disks: None,
+        rooms: None,
         floods: false,
         ageing: None,
         grows: false,

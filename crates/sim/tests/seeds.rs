@@ -162,6 +162,11 @@ fn clusters_serve_during_partial_faults() {
 }
 
 #[test]
+fn two_rooms_serve_while_one_is_lost() {
+    hold(1..=16, Profile::Rooms);
+}
+
+#[test]
 fn first_seeds_on_hard_disks_hold() {
     hold(1..=20, Profile::HardDisks);
 }

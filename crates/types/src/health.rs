@@ -74,6 +74,8 @@ macro_rules! codes {
 }
 
 codes! {
+    /// No OSD of one of two rooms is up.
+    RoomDark = "ROOM_DARK",
     /// A machine does not answer.
     NodeDown = "NODE_DOWN",
     /// A machine is being serviced.
@@ -208,6 +210,8 @@ codes! {
     WritesLackSpace = "WRITES_LACK_SPACE",
     /// A VM runs, but the probe of its service fails.
     VmService = "VM_SERVICE",
+    /// The loss of one of two rooms would lose data, or the quorum.
+    RoomRedundancy = "ROOM_REDUNDANCY",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.
@@ -227,7 +231,11 @@ impl UnknownCode {
 impl HealthCode {
     /// The level of a value with this code. Release 0.3.0 rejects a later code in a value of level 1.
     fn level(self) -> Level {
-        if self <= HealthCode::ScheduleFailed { Level::FIRST } else { Level(2) }
+        if (HealthCode::NodeDown..=HealthCode::ScheduleFailed).contains(&self) {
+            Level::FIRST
+        } else {
+            Level(2)
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The public keys that protect the keys of encrypted disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Who can unlock a disk: the recovery key alone, or any two holders together. All keys are public X25519 keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -10,6 +10,8 @@ pub struct KeyRecipients {
     pub recovery: [u8; 32],
     /// The holders' keys, by the names of their machines.
     pub holders: BTreeMap<String, [u8; 32]>,
+    /// Pairs of holders, each in order, that unlock nothing because one theft could take both.
+    pub barred: BTreeSet<[String; 2]>,
     /// With basic protection, the cluster keys in place of the holders.
     pub basic: Option<BasicRecipients>,
 }
@@ -36,12 +38,12 @@ impl KeyRecipients {
 
     /// Returns these recipients.
     pub fn new(recovery: [u8; 32], holders: BTreeMap<String, [u8; 32]>) -> Self {
-        KeyRecipients { recovery, holders, basic: None }
+        KeyRecipients { recovery, holders, barred: BTreeSet::new(), basic: None }
     }
 
     /// Returns the recipients of basic protection.
     pub fn basic(recovery: [u8; 32], basic: BasicRecipients) -> Self {
-        KeyRecipients { recovery, holders: BTreeMap::new(), basic: Some(basic) }
+        KeyRecipients { basic: Some(basic), ..KeyRecipients::new(recovery, BTreeMap::new()) }
     }
 
     /// Whether the disk needs one of the recipients to open.

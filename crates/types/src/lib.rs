@@ -59,7 +59,7 @@ pub use osd_map::{
     AuthEntity, AuthKey, Background, BlocklistEntry, Code, Coding, CodingStat, CrushBlob, Fenced, Holder,
     Hours, KeyHash, Levels, Loss, MapFault, OsdFlag, OsdFlags, OsdInfo, OsdMap, OsdMapIncremental, OsdUuid,
     ParseFencedError, ParseKeyHashError, Pool, PoolAccess, PoolFlag, PoolFlags, PoolSnaps, Pressure, Ratio,
-    Ratios, RecoveryPriority, Rights, ShardLoads, ShardSet, Subnet,
+    Ratios, RecoveryPriority, Rights, Room, ShardLoads, ShardSet, Stretch, Subnet,
 };
 pub use osd_set::OsdSet;
 pub use path::{PathFault, PathProbe, PathVerdict};

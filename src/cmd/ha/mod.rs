@@ -19,7 +19,7 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 /// Subcommands of `cairn ha`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show where the VMs of a machine would fail over to
+    /// Show where the VMs of a machine or a room would fail over to
     Whatif(Machine),
     Lease(Call<rule::Lease>),
 }
@@ -34,7 +34,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 
 #[derive(clap::Args)]
 pub struct Machine {
-    /// Name of the machine
+    /// Name of the machine, or of a room
     node: HostName,
 }
 
@@ -61,14 +61,16 @@ fn whatif(context: &Context, node: &HostName) -> anyhow::Result<()> {
     let (plan, risks, state, map) = block_on(async {
         let session = context.session().await?;
         let mon = &session.mon;
-        if !mon.nodes().await?.nodes.contains_key(node) {
+        let map = mon.osd_map().await?;
+        let is_room = map.stretch.as_ref().is_some_and(|stretch| stretch.room_named(node.as_str()).is_some());
+        if !is_room && !mon.nodes().await?.nodes.contains_key(node) {
             return Err(cairn_admin::missing(format!(
                 "there is no machine {node}: `cairn node ls` lists them"
             )));
         }
         let plan = plan(&session, node).await?;
-        let check = mon.node_stop_checks().await?.remove(node.as_str()).unwrap_or_default();
-        Ok((plan, check.risks, mon.vms().await?, mon.osd_map().await?))
+        let check = mon.stop_check(node.as_str()).await?.unwrap_or_default();
+        Ok((plan, check.risks, mon.vms().await?, map))
     })?;
     let places = plan.iter().map(|(vm, place)| {
         let pools = state.vms.get(vm).into_iter().flat_map(|vm| &vm.spec.pools);

@@ -3,14 +3,15 @@
 use super::{MachineArgs, begin, check, guess};
 use crate::cmd::Context;
 use crate::cmd::session::{Session, block_on};
-use anyhow::bail;
+use anyhow::{Context as _, bail};
+use cairn_admin::actions::stretch::join_room;
 use cairn_conf::{ClientConf, CreateError, DaemonPlan, Layout, NodeConf, NodePlan, create_node};
 use cairn_machine::machine::Machine;
 use cairn_mon_api::Query;
 use cairn_mon_client::CallError;
 use cairn_net::JoinToken;
 use cairn_node::authority::{join, report_arrival};
-use cairn_types::{EntityKind, EntityName};
+use cairn_types::{EntityKind, EntityName, HostName};
 use std::path::Path;
 use std::time::Duration;
 
@@ -30,11 +31,14 @@ pub struct Args {
     /// Join as a witness (tie-breaker) with a monitor and no OSDs; a small machine is enough
     #[arg(long, conflicts_with = "device")]
     witness: bool,
+    /// Room in which this machine stands, if the cluster is stretched over two
+    #[arg(long, conflicts_with = "witness")]
+    room: Option<HostName>,
     #[command(flatten)]
     machine: MachineArgs,
 }
 
-pub fn run(context: &Context, Args { token, witness, machine: args }: &Args) -> anyhow::Result<()> {
+pub fn run(context: &Context, Args { token, witness, room, machine: args }: &Args) -> anyhow::Result<()> {
     // Parsed here, since the error of a wrong argument would repeat the secret.
     let token: JoinToken = token.concat().parse()?;
     refuse_removed(&args.dir)?;
@@ -79,14 +83,26 @@ pub fn run(context: &Context, Args { token, witness, machine: args }: &Args) -> 
         if let Err(error) = report_arrival(&layout).await {
             eprintln!("The join token stays valid until it expires: {error}");
         }
+        let entered = match room {
+            Some(room) => enter(&layout, &plan.node.name, room).await,
+            None => Ok(()),
+        };
         let next = match witness {
             true => {
                 "To keep a copy on each of the others, when both have an OSD: `cairn pool create vms --size 2`\n"
             }
             false => "",
         };
-        begin(context, args, &layout, &opener, None, false, next).await
+        // Without a room its OSDs get no data, so the machine may start anyway.
+        begin(context, args, &layout, &opener, None, false, next).await?;
+        let name = &plan.node.name;
+        entered.with_context(|| format!("{name} has joined, but needs `cairn osd crush rack ROOM {name}`"))
     })
+}
+
+async fn enter(layout: &Layout, machine: &str, room: &HostName) -> anyhow::Result<()> {
+    let session = Session::start(&ClientConf::load(&layout.client_conf())?).await?;
+    join_room(&session.mon, machine, room.as_str()).await
 }
 
 /// Fails if this machine belongs to a cluster that rejects it, because it was removed.

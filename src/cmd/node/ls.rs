@@ -10,10 +10,11 @@ use cairn_admin::queries::nodes::ListNodes;
 use cairn_api::document::disks::Disk;
 use cairn_api::document::machines::{Machine, Report, machines};
 use cairn_types::HostName;
+use std::collections::BTreeSet;
 
 pub fn ls(context: &Context) -> anyhow::Result<()> {
     ask(context, &ListNodes {}, |machines| {
-        columns(
+        let table = columns(
             [
                 "NAME", "STATE", "ADDRESS", "MONITOR", "MGR", ">OSDS UP", "VERSION", ">LOAD", ">DISKS",
                 ">EMPTY", ">CLOCK",
@@ -35,8 +36,23 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
                     of_report(|report| clock(report.clock_ahead_ms)),
                 ]
             }),
-        )
+        );
+        table + &rooms(&machines)
     })
+}
+
+/// The machines of each room, if there are rooms.
+fn rooms(machines: &[Machine]) -> String {
+    let names = |test: &dyn Fn(&Machine) -> bool| {
+        Vec::from_iter(machines.iter().filter(|it| test(it)).map(|it| it.name.as_str())).join(", ")
+    };
+    let rooms: BTreeSet<&String> = machines.iter().filter_map(|machine| machine.room.as_ref()).collect();
+    if rooms.is_empty() {
+        return String::new();
+    }
+    let lines =
+        rooms.iter().map(|room| format!("Room {room}: {}\n", names(&|it| it.room.as_ref() == Some(room))));
+    format!("\n{}Witness: {}\n", lines.collect::<String>(), names(&|it| it.witness))
 }
 
 pub fn show(context: &Context, name: &HostName) -> anyhow::Result<()> {
@@ -66,6 +82,7 @@ pub fn show(context: &Context, name: &HostName) -> anyhow::Result<()> {
         ("OSDs up", osds_up(&machine)),
         ("version", or_none(machine.version.clone())),
     ];
+    lines.extend(machine.room.clone().map(|room| ("room", room)));
     if let Some(report) = &machine.report {
         let memory = [report.memory_available_bytes, report.memory_bytes].map(text::size);
         lines.extend([

@@ -5,7 +5,7 @@ use crate::cmd::{Context, Format, print, print_json};
 use cairn_admin::forecast::overwrites_without;
 use cairn_api::document::stop::StopAnswer;
 use cairn_mon_api::StopCheck;
-use cairn_types::OsdId;
+use cairn_types::{OsdId, OsdMap};
 use serde_json::json;
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -13,28 +13,44 @@ use std::process::ExitCode;
 /// Exit code if something must not be stopped. Codes 1 and 2 mean that the command failed.
 const EXIT_UNSAFE: u8 = 3;
 
-/// Check whether a machine is safe to stop; exit code 3 if not
+/// Check whether a machine or a room is safe to stop; exit code 3 if not
 ///
 /// It is safe if every placement group keeps enough complete replicas, the monitors keep their quorum, a mgr
 /// is left, and each of its VMs would run on another machine.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Name of the machine
+    /// Name of the machine, or of a room
     node: String,
 }
 
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> {
-    let (mut checks, warnings) = block_on(async {
+    let (check, mut checks, warnings) = block_on(async {
         let session = context.session().await?;
-        Ok((session.mon.node_stop_checks().await?, warnings(&session, node, &[]).await?))
+        let mut warnings = warnings(&session, node, &[]).await?;
+        warnings.extend(room_warning(&session.mon.osd_map().await?, node));
+        Ok((session.mon.stop_check(node).await?, session.mon.node_stop_checks().await?, warnings))
     })?;
-    let Some(check) = checks.remove(node) else {
+    checks.remove(node);
+    let Some(check) = check else {
         return Err(cairn_admin::missing(format!(
             "there is no machine '{node}': `cairn node ls` lists them"
         )));
     };
     let others = checks.into_iter().filter(|(_, check)| check.is_down).map(|(name, _)| name).collect();
     show(context, node, &check, others, &warnings)
+}
+
+/// What a stretched cluster would not survive while a machine or a room is off.
+fn room_warning(map: &OsdMap, name: &str) -> Option<String> {
+    let stretch = map.stretch.as_deref()?;
+    if name == stretch.witness {
+        return Some("meanwhile, the loss of a room or of the link between them ends the quorum".to_owned());
+    }
+    if stretch.room_named(name).is_some() {
+        return Some("meanwhile, new data is in one room, and one more failure stops I/O".to_owned());
+    }
+    let room = stretch.room_of(name).filter(|room| !stretch.rooms[*room].machines[name].is_empty())?;
+    Some(format!("meanwhile, the loss of room {} stops I/O", stretch.rooms[1 - room].name))
 }
 
 /// What the stop of some OSDs, or else of the machine `what`, does although it is safe.

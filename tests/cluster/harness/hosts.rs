@@ -51,7 +51,7 @@ pub struct Host {
     number: usize,
 }
 
-fn ip(arguments: &str) {
+pub(super) fn ip(arguments: &str) {
     let output = Command::new("ip").args(arguments.split(' ')).output().unwrap();
     assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -393,7 +393,7 @@ impl Host {
         ip(&format!("-n {namespace} address add {address}/24 dev {device}"));
     }
 
-    fn port(&self, network: Network) -> String {
+    pub(super) fn port(&self, network: Network) -> String {
         format!("port{}-{}", network as usize, self.number)
     }
 

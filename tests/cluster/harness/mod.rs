@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a cluster of real processes in its own directory, both removed when dropped | here |
 //! | several machines, each with its own network | `hosts` |
+//! | a delayed link between some of them | `link` |
 //! | the same with a fresh Debian and systemd | `debian` |
 //! | the clusters that a release has left | `released` |
 //! | an image served by `cairn nbd serve` | `served` |
@@ -30,6 +31,7 @@ pub mod faults;
 pub mod fio;
 pub mod guest;
 pub mod hosts;
+pub mod link;
 pub mod load;
 mod logs;
 pub mod metrics;

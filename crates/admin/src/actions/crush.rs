@@ -17,7 +17,7 @@ use cairn_wire::ErrorCode;
 use std::collections::BTreeSet;
 
 /// Attempts of an edit while others change the map, for example by creating OSDs.
-const ATTEMPTS_MAX: usize = 8;
+pub(super) const ATTEMPTS_MAX: usize = 8;
 /// The word for a pool that uses all device classes.
 pub(super) const ANY_CLASS: &str = "any";
 /// The word for an OSD without a class.
@@ -122,7 +122,7 @@ async fn send(admin: &Admin, edit: CrushEdit) -> Result<bool, CallError> {
     }
 }
 
-fn keeps_changing() -> anyhow::Error {
+pub(super) fn keeps_changing() -> anyhow::Error {
     crate::Refused::Later("the CRUSH map is being changed by other requests; retry".to_owned()).into()
 }
 
@@ -153,12 +153,12 @@ impl Action for Class {
     }
 }
 
-/// Put machines into a rack
+/// Put machines into a rack, or into a room of a stretched cluster
 #[derive(clap::Args)]
 pub struct Rack {
     /// Name of the rack, which is created if necessary; `none` takes them out of theirs
     rack: String,
-    /// Names of machines that have OSDs
+    /// Names of machines; for a rack, they must have OSDs
     #[arg(value_name = "MACHINE", required = true)]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -173,7 +173,12 @@ impl Action for Rack {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let rack = Some(&self.rack).filter(|rack| *rack != "none");
         let change = |host: &String| CrushChange::Rack { host: host.clone(), rack: rack.cloned() };
-        let edited = edit(admin, self.edit_options, |_| Ok(self.nodes.iter().map(change).collect())).await?;
+        let nodes = admin.mon().nodes().await?;
+        let changes = |map: &OsdMap| match rack.filter(|_| map.stretch.is_some()) {
+            Some(room) => super::stretch::moves_to(map, &nodes, room, &self.nodes),
+            None => Ok(self.nodes.iter().map(change).collect()),
+        };
+        let edited = edit(admin, self.edit_options, changes).await?;
         done(edited.text(&format!("Set the rack of {} to {}.", self.nodes.join(", "), self.rack)), edited)
     }
 }

@@ -39,6 +39,7 @@ pub mod pull;
 pub mod rule;
 pub mod schedule;
 pub mod snap;
+pub mod stretch;
 pub(crate) mod target;
 pub mod transfer;
 pub mod trash;

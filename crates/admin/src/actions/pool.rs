@@ -13,7 +13,7 @@ use crate::vm::needed::spare_vm_snapshots;
 use crate::vm::snapshots::Snapshot;
 use cairn_client::image;
 use cairn_mon::service::Refusal;
-use cairn_mon::service::osd::{DEFAULT_SIZE, usual_min_size};
+use cairn_mon::service::osd::{default_size, usual_min_size};
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting};
 use cairn_types::{PoolFlag, ShellWord};
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ outputs! {
 pub struct Create {
     /// Name of the pool
     name: String,
-    /// Number of replicas [default: 3]
+    /// Number of replicas [default: 3; 4 in two rooms]
     #[arg(long, value_name = "N")]
     size: Option<u8>,
     /// Replicas that must be available for I/O [default: half of --size, rounded up; 2 for two replicas]
@@ -64,7 +64,7 @@ impl Action for Create {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Create { size, pg_num, .. } = *self;
-        let replicas = size.unwrap_or(DEFAULT_SIZE);
+        let replicas = size.unwrap_or(default_size(&admin.mon().osd_map().await?));
         let min_size = Some(self.min_size.unwrap_or(usual_min_size(replicas)));
         let (name, application) = (self.name.clone(), self.application.clone());
         let rule = if self.placement.is_given() {
@@ -124,7 +124,7 @@ pub struct Set {
     /// Further settings, each followed by its value
     #[arg(value_name = "KEY VALUE")]
     more: Vec<String>,
-    /// Accept a single replica, or more replicas than there are failure domains
+    /// Accept a single replica, more replicas than there are failure domains, or fewer than two in a room
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

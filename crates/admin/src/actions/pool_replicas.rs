@@ -9,7 +9,7 @@ use cairn_mon::service::limits::MAX_POOL_SIZE;
 use cairn_mon::service::osd::min_size_after;
 use cairn_mon_api::{PoolCommand, PoolSetting};
 use cairn_node::plan::STALLED_MAX;
-use cairn_types::{PgState, PoolId, ShellWord};
+use cairn_types::{PgState, PoolId, ShellWord, Stretch};
 
 /// Time between two looks at the PGs.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -59,6 +59,17 @@ impl Replicas {
         if size == 1 && pool.size > 1 && !is_confirmed {
             return Err(invalid(format!(
                 "with one replica, a single failed disk loses data of pool '{name}': accept that with --yes"
+            )));
+        }
+        let has_both = |size, min_size| size >= Stretch::SIZE && min_size <= Stretch::ROOM_SIZE;
+        if map.stretch.is_some()
+            && has_both(pool.size, pool.min_size)
+            && !has_both(size, min_size)
+            && !is_confirmed
+        {
+            return Err(invalid(format!(
+                "with size {size} and min_size {min_size}, pool '{name}' would not serve without one of the rooms: \
+                 accept that with --yes"
             )));
         }
         let mut warning = None;

@@ -8,7 +8,7 @@ use cairn_crush::{Scratch, binary};
 use cairn_mon::service::osd::crush::{DEFAULT_ROOT, HOST};
 use cairn_mon::service::osd::{edit, rules};
 use cairn_mon_api::{CrushChange, RuleSpec};
-use cairn_types::{CrushBlob, OsdMap, PgId, Pool, PoolId};
+use cairn_types::{CrushBlob, OsdMap, PgId, Pool, PoolId, Stretch};
 
 /// Groups with which the rule of a new pool is tried.
 const TRIAL_PGS: u32 = 128;
@@ -18,7 +18,7 @@ pub(super) struct RuleOptions {
     /// Use only OSDs of this device class, such as ssd; `any` for all
     #[arg(long, value_parser = parse_choice)]
     pub class: Option<String>,
-    /// Failure domain, which no two replicas share: host (default for new pools), rack or osd
+    /// Failure domain, which no two replicas share: host (default for new pools), rack or osd; or rooms, for two in each
     #[arg(long, value_name = "TYPE")]
     pub failure_domain: Option<String>,
 }
@@ -73,12 +73,13 @@ impl RuleOptions {
 
     /// Creates the rule for a new pool, if it can place all replicas. Returns its name.
     pub async fn create_for(&self, admin: &Admin, name: &str, size: u8) -> anyhow::Result<String> {
+        let mut trial = admin.mon().osd_map().await?;
+        let domain = if trial.stretch.is_some() && size == Stretch::SIZE { RuleSpec::ROOMS } else { HOST };
         let spec = self.over(RuleSpec {
             root: DEFAULT_ROOT.to_owned(),
             class: None,
-            failure_domain: HOST.to_owned(),
+            failure_domain: domain.to_owned(),
         });
-        let mut trial = admin.mon().osd_map().await?;
         let (mut crush, pool) = (binary::decode(trial.crush.bytes())?, PoolId(trial.pool_max.0 + 1));
         let crush_rule = rules::provide(&mut crush, &spec).map_err(refused)?;
         trial.crush = CrushBlob::new(trial.crush.version, binary::encode(&crush)?);

@@ -83,7 +83,12 @@ async fn turns(admin: &Admin, only: Option<&HostName>) -> anyhow::Result<(Vec<Tu
         turns.len() <= TURNS_MAX,
         "a rolling reboot takes at most {TURNS_MAX} machines: name them one by one"
     );
-    turns.sort_by_key(|turn| turn.node.as_str() == admin.session.name.id());
+    // Room by room, so that a bad update leaves one of them whole for as long as possible.
+    let room = |name: &str| map.stretch.as_ref().and_then(|stretch| stretch.room_of(name));
+    let own = admin.session.name.id();
+    turns.sort_by_key(|turn| {
+        (room(turn.node.as_str()) == room(own), room(turn.node.as_str()), turn.node.as_str() == own)
+    });
     Ok((turns, reports))
 }
 

@@ -17,6 +17,10 @@ pub struct Machine {
     pub state: Option<&'static str>,
     /// Whether it is a local node of `cairn up`. These share one computer, and have no disks of their own.
     pub local: bool,
+    /// Its room in a stretched cluster.
+    pub room: Option<String>,
+    /// Whether it is a witness, which votes and runs no VMs.
+    pub witness: bool,
     /// Addresses for clients.
     #[schema(value_type = Option<String>)]
     pub address: Option<IpAddrs>,
@@ -72,7 +76,11 @@ pub async fn machines(mon: &MonClient) -> Result<Vec<(Machine, Vec<Disk>)>, Call
     let mut disks = add_reports(&mut machines, &nodes, mon.node_reports().await?);
     let with_disks = |(name, machine): (String, Machine)| {
         let disks = disks.remove(&name).unwrap_or_default();
-        (Machine { name, ..machine }, disks)
+        let room = osds
+            .stretch
+            .as_ref()
+            .and_then(|stretch| Some(stretch.rooms[stretch.room_of(&name)?].name.clone()));
+        (Machine { name, room, ..machine }, disks)
     };
     Ok(machines.into_iter().map(with_disks).collect())
 }
@@ -86,6 +94,7 @@ fn add_reports(
     for (name, node) in &nodes.nodes {
         let machine = machines.entry(name.to_string()).or_default();
         machine.local = node.is_local();
+        machine.witness = node.labels.contains_key(cairn_mon_api::NodeInfo::WITNESS_LABEL);
         machine.address = IpAddrs::of(&node.public);
         machine.cluster_address = IpAddrs::of(&node.cluster);
         machine.version = Some(node.version.clone());

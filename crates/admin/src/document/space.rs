@@ -4,7 +4,7 @@ use crate::forecast::limited_overwrites;
 use crate::text::bytes;
 use cairn_balance::sizes::of_pool;
 use cairn_balance::space::{self, Healing};
-use cairn_types::{Digest, Level, OsdId, OsdMap, OsdStat, PgId, PoolId, SpaceStat, saturating_sum};
+use cairn_types::{Digest, Level, OsdId, OsdMap, OsdStat, PgId, PoolId, Room, SpaceStat, saturating_sum};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -19,6 +19,34 @@ pub struct Space {
     pub available_bytes: u64,
     /// Each pool.
     pub pools: Vec<PoolSpace>,
+    /// The two rooms of a stretched cluster, the preferred one first.
+    pub rooms: Vec<RoomSpace>,
+}
+
+/// The space of a room. Each holds all data, so the smaller one sets the limit.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RoomSpace {
+    /// Name of the room.
+    pub name: String,
+    /// Size of its OSDs that are in.
+    pub total_bytes: u64,
+    /// Bytes in use on them.
+    pub used_bytes: u64,
+    /// Whether none of its OSDs is up.
+    pub dark: bool,
+}
+
+impl RoomSpace {
+    fn new(map: &OsdMap, digest: &Digest, room: &Room) -> RoomSpace {
+        let is_in = |osd: &OsdId| map.osds.get(osd).is_some_and(|info| info.is_in());
+        let stats = || room.osds().filter(is_in).filter_map(|osd| digest.osds.get(&osd));
+        RoomSpace {
+            name: room.name.clone(),
+            total_bytes: saturating_sum(stats().map(|stat| stat.total_bytes)),
+            used_bytes: saturating_sum(stats().map(|stat| stat.used_bytes)),
+            dark: room.is_dark(map),
+        }
+    }
 }
 
 /// The space of a pool. Estimates are missing until its OSDs have reported.
@@ -172,12 +200,19 @@ impl Space {
             used_bytes: saturating_sum(stats.iter().map(|stat| stat.used_bytes)),
             available_bytes: (total_bytes as f64 * (map.ratios.full.as_f64() - fullest)) as u64,
             pools: pools.collect(),
+            rooms: map
+                .stretch
+                .iter()
+                .flat_map(|it| &it.rooms)
+                .map(|room| RoomSpace::new(map, digest, room))
+                .collect(),
         })
     }
 
     /// Leaves only the figures of the pools, for a user who may not see the cluster.
     pub fn hide_cluster(&mut self) {
         (self.total_bytes, self.used_bytes, self.available_bytes) = (0, 0, 0);
+        self.rooms.clear();
         for pool in &mut self.pools {
             (pool.machine_loss, pool.disk_loss) = (None, None);
             pool.limited_by.take_if(|limit| limit != "quota");

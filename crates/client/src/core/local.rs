@@ -1,4 +1,5 @@
-//! Local reads: a read goes to the replica on the client's machine, and to the primary if that one refuses.
+//! Local reads: a read goes to the replica on the client's machine or else in its room, and to the primary if
+//! that one refuses.
 //!
 //! Only the primary orders reads among other requests. So a range is read locally only while no unanswered request
 //! may change it.
@@ -6,23 +7,25 @@
 use super::ops::{Route, State};
 use super::target::Target;
 use super::{ConnId, Objecter};
-use cairn_types::{EntityAddr, OsdId, OsdInfo, OsdMap};
+use cairn_types::{EntityAddr, OsdId, OsdMap};
 use std::net::IpAddr;
 
-/// Replica with one of the addresses `own` that should answer reads in place of the primary.
-fn local_replica(map: &OsdMap, target: &Target, own: &[IpAddr]) -> Option<(OsdId, EntityAddr)> {
-    let here = |info: &OsdInfo| {
-        info.public.filter(|addr| addr.socket.ip().is_loopback() || own.contains(&addr.socket.ip()))
-    };
-    let primary = map.osds.get(&target.primary?.0).filter(|primary| here(primary).is_none())?;
+/// The replica for which `is_near` holds, and which should answer reads in place of the primary.
+fn near_replica(
+    map: &OsdMap,
+    target: &Target,
+    is_near: impl Fn(OsdId, EntityAddr) -> bool,
+) -> Option<(OsdId, EntityAddr)> {
+    let (primary, _) = target.primary.filter(|(osd, addr)| !is_near(*osd, *addr))?;
+    let primary = map.osds.get(&primary)?;
     if map.pools.get(&target.pg.pool)?.primary_reads {
         return None;
     }
-    target.full_acting_set()?.iter().find_map(|osd| {
+    target.full_acting_set()?.iter().find_map(|&osd| {
         // Operators lower the affinity of disks that should serve few reads.
         let info =
-            map.osds.get(osd).filter(|info| info.up && info.primary_affinity >= primary.primary_affinity)?;
-        Some((*osd, here(info)?))
+            map.osds.get(&osd).filter(|info| info.up && info.primary_affinity >= primary.primary_affinity)?;
+        Some((osd, info.public.filter(|addr| is_near(osd, *addr))?))
     })
 }
 
@@ -35,7 +38,25 @@ impl<C> Objecter<C> {
 
     pub(super) fn local_replica(&self, target: &Target) -> Option<(OsdId, EntityAddr)> {
         self.own_addresses.first()?;
-        local_replica(self.map()?, target, &self.own_addresses)
+        let map = self.map()?;
+        let is_here = |_, addr: EntityAddr| {
+            addr.socket.ip().is_loopback() || self.own_addresses.contains(&addr.socket.ip())
+        };
+        near_replica(map, target, is_here).or_else(|| {
+            self.near_osds.first()?;
+            near_replica(map, target, |osd, _| self.near_osds.contains(&osd))
+        })
+    }
+
+    /// The client is in the room of an OSD at one of its addresses, or else in that of the machine whose name it has.
+    pub(super) fn find_room(&mut self, map: &OsdMap) {
+        let room = map.stretch.as_deref().and_then(|stretch| {
+            let is_own = |addr: EntityAddr| self.own_addresses.contains(&addr.socket.ip());
+            let mut own = map.osds.iter().filter(|(_, info)| info.public.is_some_and(is_own));
+            let by_name = || stretch.room_of(self.certificate.as_ref()?.0.id());
+            Some(&stretch.rooms[own.find_map(|(osd, _)| stretch.room_of_osd(*osd)).or_else(by_name)?])
+        });
+        self.near_osds = room.into_iter().flat_map(|room| room.osds()).collect();
     }
 
     /// Connection to the local replica, if the request should go there. No read waits for that connection.

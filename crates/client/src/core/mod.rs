@@ -73,6 +73,8 @@ pub struct Objecter<C> {
     client: u64,
     host: Option<HostName>,
     own_addresses: Vec<IpAddr>,
+    /// The OSDs in the client's room, if the cluster has two.
+    near_osds: BTreeSet<OsdId>,
     /// Name and key in the client's certificate.
     certificate: Option<(EntityName, KeyHash)>,
     now: cairn_core::Now,
@@ -160,6 +162,7 @@ impl<C> Objecter<C> {
             client,
             host,
             own_addresses: Vec::new(),
+            near_osds: BTreeSet::new(),
             certificate: None,
             now: cairn_core::Now::default(),
             maps: None,
@@ -226,6 +229,7 @@ impl<C> Objecter<C> {
         if epoch <= before {
             return;
         }
+        self.find_room(&map);
         self.effects.push(Effect::NewMap(map.clone()));
         if map.is_blocklisted(SessionId(self.client), self.host.as_ref()) {
             return self.end(Ended::Blocklisted);

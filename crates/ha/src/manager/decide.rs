@@ -257,17 +257,14 @@ impl Manager {
     }
 
     /// Whether most machines have become silent at once. Then it is probably the network, and they will be
-    /// back.
+    /// back. A room that the storage has given up is lost, however many machines it has.
     fn are_most_silent(&self, now: Steady) -> bool {
         let counts =
             |node: &&Node| node.is_member && !node.is_to_be_left() && now < node.until + MOST_SILENT_WAIT;
-        let silent = self
-            .nodes
-            .values()
-            .filter(counts)
-            .filter(|node| now >= node.until && node.reach != Reach::Evicted)
-            .count();
-        silent * 2 > self.nodes.values().filter(counts).count()
+        let lit = self.nodes.iter().filter(|(name, _)| !self.storage.dark.contains(*name));
+        let counted = lit.map(|(_, node)| node).filter(counts);
+        let silent = counted.clone().filter(|node| now >= node.until && node.reach != Reach::Evicted).count();
+        silent * 2 > counted.count()
     }
 
     /// Notices that the machine of a VM is lost.

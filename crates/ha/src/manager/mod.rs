@@ -180,7 +180,8 @@ impl Manager {
             let is_avoided = node.is_cut_off(now) && self.has_refuge();
             (can_start && !is_avoided).then(|| heard.capacity.clone())
         };
-        self.nodes.iter().filter_map(|(name, node)| Some((name.clone(), is_up(node)?))).collect()
+        let connected = self.nodes.iter().filter(|(name, _)| !self.storage.severed.contains(*name));
+        connected.filter_map(|(name, node)| Some((name.clone(), is_up(node)?))).collect()
     }
 
     fn members(&self) -> impl Iterator<Item = &Node> {

@@ -16,6 +16,10 @@ pub struct Storage {
     pub osds: BTreeSet<SocketAddrs>,
     /// The pools that are known to serve whoever reaches these OSDs.
     pub serving: BTreeSet<PoolId>,
+    /// The machines of a room in which no OSD is up, while the other room serves.
+    pub dark: BTreeSet<HostName>,
+    /// Machines that are known to miss the OSDs of the other room, which serves. They need not probe.
+    pub severed: BTreeSet<HostName>,
 }
 
 /// Whether a machine reaches the OSDs.
@@ -62,7 +66,12 @@ impl Manager {
             Some(_) if matches!(node.reach, Reach::Unknown | Reach::All) => Reach::Partial(now),
             Some(_) => node.reach,
         };
-        let judged: Vec<Reach> = self.nodes.values().map(judge).collect();
+        let judge = |(name, node): (&HostName, &Node)| match node.reach {
+            _ if !self.storage.severed.contains(name) => judge(node),
+            Reach::Evicted => Reach::Evicted,
+            _ => Reach::Partial(Steady(0)),
+        };
+        let judged: Vec<Reach> = self.nodes.iter().map(judge).collect();
         self.nodes.values_mut().zip(judged).for_each(|(node, reach)| node.reach = reach);
         let is_in_doubt = |node: &Node| {
             let mut guests = self.recent(node, now).into_iter().flat_map(|heard| heard.guests.keys());
@@ -85,6 +94,13 @@ impl Manager {
 
     fn must_evict(&self, state: &State, name: &HostName, now: Steady) -> bool {
         let (node, mut refuges) = (&self.nodes[name], self.machines(now));
+        if self.storage.severed.contains(name) {
+            refuges.retain(|name, _| !self.nodes[name].is_cut_off(now));
+            return whatif(state, &refuges, name).into_iter().any(|(vm, place)| {
+                state.vms[&vm].spec.pools.is_disjoint(&self.pools_down)
+                    && place.or_else(NoPlace::last_resort).is_ok()
+            });
+        }
         refuges.retain(|name, _| self.nodes[name].reach == Reach::All || Canary::EvictWithoutRefuge.is_on());
         let gains = |(vm, place): (VmName, Result<HostName, NoPlace>)| {
             let vm = &state.vms[&vm];

@@ -158,6 +158,9 @@ fn choose_under(
     let mut why = ((false, false), NoPlace::NoMachine);
     let (mut best, mut host) = (None, None);
     for &(node, capacity) in machines {
+        if state.sites.witnesses.contains(node) && !preferred.is_some_and(|nodes| nodes.contains_key(node)) {
+            continue;
+        }
         let there = |load: &Load| load.get(node).copied().unwrap_or_default();
         let free_mib = capacity.memory_mib.saturating_sub(there(used).saturating_sub(there(&own)));
         let is_known = (placement.home.as_ref() == Some(node), placement.node.as_ref() == Some(node));
@@ -220,7 +223,12 @@ pub fn destination(
     let present = state.vms.get(vm).and_then(|vm| vm.placement.occupies());
     let mut machines = machines.clone();
     machines.retain(|node, _| Some(node) != present && to.is_none_or(|to| to == node));
-    let place = choose(state, &machines, vm, true);
+    // The owner may choose a witness.
+    let mut state = std::borrow::Cow::Borrowed(state);
+    if let Some(to) = to {
+        state.to_mut().sites.witnesses.remove(to);
+    }
+    let place = choose(&state, &machines, vm, true);
     match place.clone().or_else(NoPlace::last_resort).ok().and_then(|to| state.processor_mismatch(vm, &to)) {
         Some(feature) => Err(NoPlace::Feature(feature)),
         None => place,

@@ -37,7 +37,8 @@ impl<'a> Planner<'a> {
 
     fn without(&self, lost: &HostName, vms: Vec<&VmName>) -> Plan {
         let (mut state, mut used) = (self.state.clone(), self.used.clone());
-        let left: Vec<_> = self.machines.iter().filter(|(node, _)| *node != lost).collect();
+        let left: Vec<_> =
+            self.machines.iter().filter(|(node, _)| !self.state.sites.is_at(node, lost)).collect();
         // A VM that has waited for room beside one of these starts with it, and takes memory too.
         let waits = |vm: &VmName| self.state.vms.get(vm).is_some_and(is_waiting);
         let partners: BTreeSet<VmName> = vms.iter().flat_map(|vm| state.group(vm).1).filter(waits).collect();
@@ -117,9 +118,10 @@ pub(crate) fn after_relocations(state: &State, machines: &Machines) -> Option<St
     Some(after)
 }
 
-/// Returns where the VMs of a machine would go if it were lost now, in the order in which they would start.
+/// Returns where the VMs of a machine or a room would go if it were lost now, in the order in which they would start.
 pub fn whatif(state: &State, machines: &Machines, lost: &HostName) -> Plan {
-    let there = state.vms.iter().filter(|(_, vm)| protected_on(vm) == Some(lost));
+    let is_there = |vm: &Vm| protected_on(vm).is_some_and(|node| state.sites.is_at(node, lost));
+    let there = state.vms.iter().filter(|(_, vm)| is_there(vm));
     Planner::new(state, machines).without(lost, there.map(|(name, _)| name).collect())
 }
 

@@ -161,3 +161,23 @@ fn a_plan_counts_a_waiting_vm_that_starts_together_with_a_lost_one() {
         assert_eq!(whatif(&state, &machines, &node("n1")), [(a, Ok(node("n2"))), (c, place_of_c)]);
     }
 }
+
+#[test]
+fn the_vms_of_a_room_go_to_the_other_one_and_not_to_the_witness() {
+    let mut state = State::default();
+    state.sites.rooms =
+        [("a1", "a"), ("a2", "a"), ("b1", "b")].map(|(name, room)| (node(name), node(room))).into();
+    state.sites.witnesses.insert(node("w"));
+    let machines = machines(&[("a1", 9_000), ("a2", 8_000), ("b1", 3_000), ("w", 99_000)]);
+    let [first, second] = [("first", "a1"), ("second", "a2")].map(|(name, expected)| {
+        let vm = add(&mut state, name, Spec { memory_mib: 2_000, ..Spec::default() });
+        assert_eq!(place(&mut state, &machines, &vm), Ok(node(expected)));
+        vm
+    });
+    assert!(unprotected(&state, &machines).is_empty());
+    let plan = whatif(&state, &machines, &node("a"));
+    assert_eq!(plan, [(first.clone(), Ok(node("b1"))), (second, Err(NoPlace::Memory(2_000)))]);
+    let problems = crate::health::problems(&state, Some(&machines), Timestamp(0));
+    assert!(format!("{problems:?}").contains("VM second has no other place if room a fails"), "{problems:?}");
+    assert_eq!(destination(&state, &machines, &first, Some(&node("w"))), Ok(node("w")));
+}

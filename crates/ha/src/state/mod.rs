@@ -78,6 +78,25 @@ pub struct State {
     /// The processors of the machines. They are neither stored nor sent: the leader has them from the renewals.
     #[serde(skip)]
     pub processors: std::collections::BTreeMap<HostName, Processor>,
+    /// Neither stored nor sent: the leader has them from other maps.
+    #[serde(skip)]
+    pub sites: Sites,
+}
+
+/// Where machines stand.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Sites {
+    /// The room of each machine, if the cluster is stretched over two.
+    pub rooms: std::collections::BTreeMap<HostName, HostName>,
+    /// Machines that run only those VMs whose rules name them.
+    pub witnesses: std::collections::BTreeSet<HostName>,
+}
+
+impl Sites {
+    /// Whether `site` is this machine, or its room.
+    pub fn is_at(&self, node: &HostName, site: &HostName) -> bool {
+        node == site || self.rooms.get(node) == Some(site)
+    }
 }
 
 impl Default for State {
@@ -95,6 +114,7 @@ impl Default for State {
             fenced: SharedMap::new(),
             shutdown: None,
             processors: Default::default(),
+            sites: Sites::default(),
         }
     }
 }

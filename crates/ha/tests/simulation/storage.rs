@@ -28,6 +28,7 @@ impl World {
         self.tell_manager(manager::Event::Storage(Storage {
             osds: [([10, 0, 0, 1], 6800).into()].into(),
             serving,
+            ..Storage::default()
         }));
     }
 

@@ -2,7 +2,7 @@
 
 use crate::core::notices::Message;
 use cairn_mon_api::notices::{Level, NoticeEvent, QuorumEvent};
-use cairn_types::{Fsid, HealthStatus, Timestamp};
+use cairn_types::{Fsid, HealthCode, HealthStatus, Timestamp};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
@@ -50,7 +50,14 @@ pub(super) fn subject(message: &Message) -> String {
     let problems = number(|event| matches!(event, NoticeEvent::Health { level: Some(_), .. }));
     let resolved = number(|event| matches!(event, NoticeEvent::Health { level: None, .. }));
     let failovers = number(|event| matches!(event, NoticeEvent::Failover { .. }));
+    let dark_room = message.events.iter().find_map(|(.., event)| match event {
+        NoticeEvent::Health { code: HealthCode::RoomDark, level: Some(_), summary, .. } => {
+            Some(summary.clone())
+        }
+        _ => None,
+    });
     let parts = [
+        dark_room,
         count(problems, "problem", "problems"),
         count(failovers, "VM failed and runs again", "VMs failed and run again"),
         count(resolved, "problem is resolved", "problems are resolved"),

@@ -3,7 +3,7 @@
 use super::Importance::{self, Error, Info, Warning};
 use super::{Entry, Source};
 use cairn_types::{
-    Fenced, Health, HealthCheck, HealthCode, HealthStatus, OsdId, OsdInfo, OsdMap, Pool, Severity,
+    Fenced, Health, HealthCheck, HealthCode, HealthStatus, OsdId, OsdInfo, OsdMap, Pool, Severity, Stretch,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,6 +61,13 @@ pub fn of_osd_map(last: &OsdMap, next: &OsdMap, reasons: &Reasons) -> Vec<Entry>
     }
     let mut add =
         |source, subject: &str, text: String| entries.push(Entry::new(Info, source, subject, &text));
+    let rooms = |map: &OsdMap| {
+        let Stretch { rooms: [first, second], witness } = map.stretch.as_deref()?;
+        Some(format!("rooms {} (preferred) and {}, with the witness {witness}", first.name, second.name))
+    };
+    if rooms(last) != rooms(next) {
+        add(Source::Flags, "", format!("the cluster has {}", rooms(next).unwrap_or("no rooms".to_owned())));
+    }
     if last.flags != next.flags {
         let set = if next.flags.is_empty() { "none".to_owned() } else { next.flags.to_string() };
         add(Source::Flags, "", format!("flags: {set}"));

@@ -28,6 +28,10 @@ pub use calls::{Outcome, Ticket};
 /// a handshake on a busy machine.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
 
+/// The same for the first attempts after a failure, if so many monitors exist that two can be lost at once, as with a room.
+const HASTY_PATIENCE: Duration = Duration::from_millis(800);
+const HASTY_MONITORS_MIN: usize = 5;
+
 /// Delay after all monitors were tried without success. It doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
@@ -174,7 +178,7 @@ impl Core for Session {
             && deadline <= now
         {
             out.push(Effect::Disconnect(attempt));
-            let why = format!("no connection within {} ms", CONNECT_PATIENCE.as_millis());
+            let why = format!("no connection within {} ms", self.patience().as_millis());
             self.failed(Failure::Gone(why), out);
         }
         if let Link::Up { attempt, return_at } = self.link {
@@ -363,6 +367,15 @@ impl Session {
         (is_away && self.monitors.iter().any(|addr| self.is_own(addr))).then_some(self.now + after)
     }
 
+    fn patience(&self) -> Duration {
+        let count = self.monitors.len();
+        if count >= HASTY_MONITORS_MIN && (1..count).contains(&self.vain) {
+            HASTY_PATIENCE
+        } else {
+            CONNECT_PATIENCE
+        }
+    }
+
     fn connect(&mut self, out: &mut Vec<Effect>) {
         let candidates = self.candidates();
         let own = candidates.iter().position(|addr| self.is_own(addr));
@@ -373,7 +386,7 @@ impl Session {
         self.next = (candidates.iter().position(|at| *at == addr).unwrap_or(0) + 1) % candidates.len();
         (self.tried, self.attempts) = (Some(addr), self.attempts + 1);
         let attempt = Attempt(self.attempts);
-        self.link = Link::Connecting { attempt, deadline: self.now + CONNECT_PATIENCE };
+        self.link = Link::Connecting { attempt, deadline: self.now + self.patience() };
         out.push(Effect::Connect(attempt, addr));
     }
 

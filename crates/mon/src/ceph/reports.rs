@@ -2,7 +2,7 @@
 
 use super::commands::{Arguments, Outcome, Output};
 use super::{Facts, pools, refuse};
-use crate::service::osd::DEFAULT_SIZE;
+use crate::service::osd::default_size;
 use cairn_mon_api::{Status, Usage};
 use cairn_types::{EntityKind, Health, HealthStatus};
 use cairn_wire::ErrorCode;
@@ -40,9 +40,10 @@ pub fn settings(_: Facts<'_>, _: &Arguments) -> Outcome {
     Ok(Output::Print(String::new(), json!([])))
 }
 
-pub fn setting(_: Facts<'_>, arguments: &Arguments) -> Outcome {
+pub fn setting(facts: Facts<'_>, arguments: &Arguments) -> Outcome {
+    let size = default_size(facts.map());
     match arguments.text("key")? {
-        "osd_pool_default_size" => Ok(Output::Print(format!("{DEFAULT_SIZE}\n"), DEFAULT_SIZE.into())),
+        "osd_pool_default_size" => Ok(Output::Print(format!("{size}\n"), size.into())),
         _ => Err(refuse(ErrorCode::NOENT, "cairn has no such setting of Ceph: see `cairn config ls`")),
     }
 }

@@ -127,7 +127,10 @@ impl Peers {
         let Some(connection) = link.shared.connection.lock().clone() else { return };
         // Client requests and their answers, including the largest maps, must not delay the log.
         let lane = match message {
-            PeerMessage::Log(_) | PeerMessage::MonMap(_) | PeerMessage::Moved(_) => Lane::Control,
+            PeerMessage::Log(_)
+            | PeerMessage::MonMap(_)
+            | PeerMessage::Moved(_)
+            | PeerMessage::Bypassed(_) => Lane::Control,
             // Leases are small, and end within seconds.
             PeerMessage::Lease { .. } | PeerMessage::News(DaemonNews::Renewal { .. }) => Lane::Control,
             PeerMessage::Call { .. }

@@ -56,6 +56,9 @@ pub enum PeerMessage {
     /// The sender has lost packets on its own path to the machine of this OSD.
     #[serde(with = "VariantSince::<3>")]
     LossTo(cairn_types::OsdId),
+    /// For the leader of two rooms: this monitor runs, and looks for another leader.
+    #[serde(with = "VariantSince::<4>")]
+    Bypassed(MonId),
 }
 
 /// A subscriber with its subscription.

@@ -193,6 +193,10 @@ impl Lead {
         &self.watch.osd
     }
 
+    pub fn set_winner(&mut self, room: Option<usize>) {
+        self.watch.osd.winner = room;
+    }
+
     /// What this leader knows of VMs beyond the state.
     pub fn vms(&self) -> &crate::service::vms::Watch {
         &self.watch.vms
@@ -542,6 +546,9 @@ impl Monitor {
     /// Takes up the calls that arrived before `confirmed`, watches the daemons, and answers reads.
     fn serve(&mut self, confirmed: Steady, out: &mut Vec<Effect>) {
         let now = self.now;
+        if self.lead.as_ref().is_some_and(|lead| lead.needs_tick) {
+            self.choose_room();
+        }
         let digest = fresh(&self.digest, now);
         let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
         lead.admit(state, confirmed, now.steady);
@@ -549,6 +556,12 @@ impl Monitor {
             lead.needs_tick = false;
             let digest = digest.filter(|_| std::mem::take(&mut lead.digest_is_new));
             lead.watch.vms.are_osds_divided = self.paths.divide_osds(state, now.steady);
+            lead.watch.vms.severed = self
+                .paths
+                .severed(state, now.steady)
+                .into_iter()
+                .filter_map(|name| name.parse().ok())
+                .collect();
             let due = lead.watch.tick(state, digest, now.steady);
             lead.next_tick_ms = due.next_ms;
             for request in due.requests {

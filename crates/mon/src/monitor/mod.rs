@@ -12,6 +12,7 @@
 //! | addresses of the other monitors | `discovery` |
 //! | a new address of this monitor, or of another one | `moved` |
 //! | faults of the network; when callers are sent away | `paths` |
+//! | where the leader of two rooms is | `rooms` |
 //! | reads | `query` |
 //! | maps for subscribers | `publish` |
 //! | leases of machines for their VMs | `leases` |
@@ -32,6 +33,7 @@ mod paths;
 mod publish;
 mod query;
 mod recent;
+mod rooms;
 
 pub use cairn_core::Now;
 use cairn_core::{Core, Steady};
@@ -185,6 +187,8 @@ pub struct Monitor {
     /// The first and last time in a row at which the leader showed that it does not hear this monitor.
     unheard: Option<(Steady, Steady)>,
     may_resign_at: Steady,
+    /// When this monitor last became the leader.
+    leads_since: Steady,
     builds: Builds,
     /// The mgr statistics and their arrival time, in milliseconds of this monitor's monotonic time.
     digest: Option<(Digest, u64)>,
@@ -298,6 +302,7 @@ impl Monitor {
             last_leader: None,
             unheard: None,
             may_resign_at: now.steady,
+            leads_since: now.steady,
             builds: Builds::default(),
             digest: None,
             checkpointed: applied,
@@ -347,6 +352,9 @@ impl Monitor {
                 {
                     lead.wants_news(from, self.now);
                 }
+                if let Message::PreVote { .. } = message {
+                    self.report_bypassed(from, out);
+                }
                 self.tell_log(LogEvent::Message { from, message });
             }
             PeerMessage::MonMap(map) => {
@@ -365,6 +373,7 @@ impl Monitor {
             PeerMessage::News(news) => self.take_news(from, news, out),
             PeerMessage::Lease { to, answer } => self.publish_lease(&to, answer, out),
             PeerMessage::LossTo(osd) => self.paths.witnessed_loss(osd, self.now.steady),
+            PeerMessage::Bypassed(mon) => self.take_bypassed(mon),
             PeerMessage::Builds(processes) => self.take_builds(from, processes),
         }
     }
@@ -397,10 +406,12 @@ impl Monitor {
         let Some(state) = &self.state else { return };
         if let DaemonNews::Digest { mgr, digest } = news {
             if state.mgr_map().active.as_ref().is_some_and(|(active, _)| *active == mgr) {
+                self.paths.note_digest(state, &digest);
                 self.digest = Some((*digest, ms(self.now.steady)));
                 if let Some(lead) = &mut self.lead {
                     lead.take_digest();
                 }
+                self.place_leader();
             }
         } else if let DaemonNews::Path(report) = news {
             self.probe_with_witness(report, out);
@@ -459,6 +470,7 @@ impl Monitor {
                 if let Some(state) = &self.state {
                     self.lead = Some(Lead::new(state, self.now, self.new_journal(state)));
                 }
+                self.await_rooms();
                 self.calls.retry_now(self.now);
                 self.builds.leader_changed();
                 out.push(Effect::Notice(Notice::Leads));

@@ -25,6 +25,7 @@ impl Monitor {
         if self.lead.is_none() || self.is_lossy() && self.resign() || self.doubts_own_port() {
             return;
         }
+        self.choose_room();
         let quorum = self.quorum();
         let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
         for command in self.paths.isolate(state, &quorum, fresh(&self.digest, now), now.steady) {
@@ -33,7 +34,7 @@ impl Monitor {
     }
 
     /// Leaves the lead to a monitor that is better connected. Returns whether it did.
-    fn resign(&mut self) -> bool {
+    pub(super) fn resign(&mut self) -> bool {
         // With fewer than three, the others need this monitor for each decision anyway.
         let resigns =
             self.lead.is_some() && self.mon_map().mons.len() > 2 && self.now.steady >= self.may_resign_at;
@@ -58,6 +59,7 @@ impl Monitor {
     }
 
     pub(super) fn take_failure_report(&mut self, report: FailureReport) {
+        self.choose_room();
         let (quorum, now, is_in_doubt) = (self.quorum(), self.now.steady, self.doubts_own_port());
         let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
         self.paths.heard(state, report.reporter, now);

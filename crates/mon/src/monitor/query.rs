@@ -48,6 +48,7 @@ impl Monitor {
             Query::Status
                 | Query::Health
                 | Query::NodeStopChecks
+                | Query::RoomStopChecks
                 | Query::VmWhatIf(_)
                 | Query::VmDestination(..)
                 | Query::Vms
@@ -98,6 +99,7 @@ impl Monitor {
             }
             Query::Digest => Reading::Digest(self.fresh_digest().cloned()),
             Query::NodeStopChecks => Reading::NodeStopChecks(stop::check_nodes(view)),
+            Query::RoomStopChecks => Reading::NodeStopChecks(stop::check_rooms(view)),
             Query::OsdStopCheck(osds) => Reading::OsdStopCheck(stop::check_osds(view, osds)?),
             Query::NodeStatus(after) => {
                 let lead = self.lead.as_ref();

@@ -224,6 +224,7 @@ macro_rules! services {
                 let fenced = vms::fence::entries(&base.vms.ha, &self.vms.ha);
                 self.osd.fence(fenced, now, since);
                 self.osd.set_background(self.config.background());
+                super::nodes::follow_rooms(&mut self.nodes.keys.policy, self.osd.stretch(), now);
                 let changes = [$(base.$service.changes(self.$service, now).map(Change::$Service),)*];
                 changes.into_iter().flatten().collect()
             }

@@ -7,7 +7,7 @@ use super::nodes::machine::{machines, mgrs};
 use super::osd::redundancy::{needed_pgs, unknown_pgs};
 use super::{ClusterState, Refusal};
 use cairn_mon_api::{StopCheck, StopRisk};
-use cairn_types::OsdId;
+use cairn_types::{OsdId, Room};
 use std::collections::BTreeMap;
 
 /// Checks each machine by itself.
@@ -15,6 +15,30 @@ pub fn check_nodes(view: View<'_>) -> BTreeMap<String, StopCheck> {
     let (mut checks, mut vms) = (check_daemons(view), super::vms::health::stop_risks(view));
     checks.iter_mut().for_each(|(name, check)| check.risks.extend(vms.remove(name).unwrap_or_default()));
     checks
+}
+
+/// Checks each room of a stretched cluster, with all its machines at once.
+pub fn check_rooms(view: View<'_>) -> BTreeMap<String, StopCheck> {
+    let (state, machines) = (view.state, machines(view.state, view.quorum));
+    let rooms = || state.osd_map().stretch.iter().flat_map(|stretch| &stretch.rooms);
+    let mut pools =
+        pool_risks(view, &rooms().flat_map(|room| room.osds().map(|osd| (osd, &room.name))).collect());
+    let check = |room: &Room| {
+        let is_outside = |name: &&String| !room.machines.contains_key(*name);
+        let mut risks = pools.remove(&room.name).unwrap_or_default();
+        let left = view.quorum.members.iter().filter(is_outside).count() as u64;
+        let needed = state.mon_map().majority() as u64;
+        risks.extend((left < needed).then_some(StopRisk::Quorum { left, needed }));
+        let has_mgr = mgrs(state.mgr_map()).next().is_some();
+        risks.extend(
+            (has_mgr && !mgrs(state.mgr_map()).any(|name| is_outside(&name))).then_some(StopRisk::LastMgr),
+        );
+        risks.extend(super::vms::health::room_stop_risks(view, &room.name));
+        let mut there = machines.iter().filter(|(name, _)| !is_outside(name));
+        let is_down = there.all(|(_, it)| it.osds_up == 0 && !it.is_in_quorum && !it.has_mgr);
+        (room.name.clone(), StopCheck { is_down, risks })
+    };
+    rooms().map(check).collect()
 }
 
 /// Checks what the cluster would lack without the daemons of each machine.

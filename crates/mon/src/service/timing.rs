@@ -100,3 +100,7 @@ pub const MGR_DEAF_AFTER_MS: u64 = 24_000;
 
 /// Time after which an inactive PG is an error. Peering takes a second or two.
 pub const INACTIVE_ERROR_AFTER_MS: u64 = 5_000;
+
+/// Time after which a down OSD is marked out while the other room is dark. Its PGs have one replica, and do not serve
+/// until they have a second.
+pub const LAST_ROOM_OUT_MS: u64 = 2_000;

@@ -18,6 +18,7 @@ mod property;
 mod quarantine;
 mod rebuild;
 mod references;
+mod rooms;
 mod sessions;
 mod shards;
 mod stop;

@@ -81,20 +81,20 @@ fn mappings(map: &OsdMap) -> Vec<PgMapping> {
 }
 
 impl Cluster {
-    fn map(&self) -> &OsdMap {
+    pub fn map(&self) -> &OsdMap {
         self.state.osd_map()
     }
 
-    fn edit(&self, changes: impl IntoIterator<Item = CrushChange>) -> Request {
+    pub fn edit(&self, changes: impl IntoIterator<Item = CrushChange>) -> Request {
         let (version, changes) = (self.map().crush.version, changes.into_iter().collect());
         Request::Osd(OsdCommand::CrushEdit(CrushEdit { version, changes, pin: true }))
     }
 
-    fn sets(&self) -> Vec<Vec<i32>> {
+    pub fn sets(&self) -> Vec<Vec<i32>> {
         mappings(self.map()).into_iter().map(|mapping| mapping.raw).collect()
     }
 
-    fn says(&mut self, request: Request, words: &str) {
+    pub fn says(&mut self, request: Request, words: &str) {
         let refusal = self.refused(request).to_string();
         assert!(refusal.contains(words), "{refusal}");
     }

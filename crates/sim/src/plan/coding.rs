@@ -18,9 +18,12 @@ fn draw_code(rng: &mut Rng, shape: &Shape) -> Step {
     Step::Operator(Deed::Code(rng.choose(&codes).copied(), rng.permille(250)))
 }
 
-/// Turns erasure coding on in half of the seeds. The indexes of `ageing` are sized for replicas alone.
+/// Turns erasure coding on in half of the seeds. The indexes of `ageing` are sized for replicas alone, and
+/// `rooms` has a code of its own.
 pub(super) fn add(seed: u64, profile: Profile, shape: &Shape, plan: &mut Vec<Planned>) {
-    if profile == Profile::Coded || seed >= FIRST_SEED && seed % 2 == 1 && profile != Profile::Ageing {
+    if profile == Profile::Coded
+        || seed >= FIRST_SEED && seed % 2 == 1 && ![Profile::Ageing, Profile::Rooms].contains(&profile)
+    {
         let rng = &mut Rng::fork(seed, "coding");
         plan.insert(0, Planned { at: Instant(rng.between(500, 2_000) * 1_000), step: draw_code(rng, shape) });
     }

@@ -28,6 +28,9 @@ impl World {
         let now = self.now();
         self.log.say(now, None, || format!("{step:?}"));
         *self.faults.entry(step.kind()).or_default() += 1;
+        if self.shape.rooms.is_some() {
+            self.note_room_fault(&step);
+        }
         match step {
             Step::Kill { process, down_ms } => {
                 let process = self.meant(process);

@@ -18,6 +18,7 @@
 //! | splits, upmaps and edits of CRUSH | `growth` |
 //! | faults from the plan | `fault` |
 //! | lasting partial faults; what must hold during them | `partial`; `progress` |
+//! | two rooms, and what must hold while one is lost; their VMs | `rooms`; `vms` |
 //! | checks of the state, for verdicts | `judge` |
 
 mod advice;
@@ -41,11 +42,13 @@ mod osd;
 mod partial;
 mod power;
 mod progress;
+mod rooms;
 mod session;
 #[cfg(test)]
 mod shard_tests;
 mod shards;
 mod verifier;
+mod vms;
 
 pub use agreement::{FastPath, Trace};
 
@@ -198,6 +201,7 @@ enum Ev {
     /// Connections send keep-alives over a damaged path.
     KeepAlives,
     MgrTick,
+    RoomsTick,
     StorePoll {
         osd: OsdId,
         life: u64,
@@ -299,6 +303,7 @@ impl Ev {
             | Ev::Demand(_)
             | Ev::KeepAlives
             | Ev::MgrTick
+            | Ev::RoomsTick
             | Ev::Step(_)
             | Ev::Undo(_)
             | Ev::Look => None,
@@ -351,6 +356,8 @@ pub struct World {
     lurking: Lurking,
     half_broken: partial::HalfBroken,
     progress: progress::Progress,
+    rooms: rooms::RoomWatch,
+    vms: vms::Vms,
     /// The monitors' addresses that starting processes read.
     conf: Vec<SocketAddrs>,
     /// Number of monitors created so far. Each listens at its own address.
@@ -411,6 +418,8 @@ impl World {
             lurking: Lurking::default(),
             half_broken: partial::HalfBroken::new(seed),
             progress: progress::Progress::default(),
+            rooms: Default::default(),
+            vms: Default::default(),
             conf: Vec::new(),
             mons_made: 0,
             settled_at: None,
@@ -497,6 +506,7 @@ impl World {
             Ev::Probed { who, life, addr, probe } => self.probed(who, life, addr, probe),
             Ev::KeepAlives => self.keep_alives(),
             Ev::MgrTick => self.mgr_tick(),
+            Ev::RoomsTick => self.rooms_tick(),
             Ev::Step(at) => self.step(at),
             Ev::Undo(undo) => self.undo(undo),
             Ev::Look => self.look(),

@@ -260,6 +260,7 @@ impl World {
                     let answer = Packet::MonAnswer(Box::new(MonAnswer { tag: theirs, answer }));
                     self.send(Proc::Mon(n), conn, Lane::Control, answer);
                 }
+                Effect::Publish(subscriber, publication) if self.tell_agent(n, subscriber, &publication) => {}
                 Effect::Publish(subscriber, publication) => {
                     let packet = Packet::MonPublication(Box::new(MonPublication(publication)));
                     self.send(Proc::Mon(n), ConnKey(subscriber.0), Lane::Control, packet);

@@ -268,6 +268,7 @@ impl World {
                 Request::Cluster(ClusterCommand::Block { who, addr: None, for_ms: BLOCK_MS })
             }
             Deed::Replace(osd) => return self.replace_disk(*osd),
+            Deed::Stretch => return self.stretch(),
             Deed::AddOsds => {
                 return self.create_osds(self.shape.osds - self.shape.late_osds..self.shape.osds);
             }

@@ -20,6 +20,8 @@ const BASIC: u8 = 3;
 
 /// A disk key, wrapped as in RFC 3394.
 type Slot = [u8; 40];
+/// The slot of a pair of holders that is barred.
+const EMPTY: Slot = [0; 40];
 
 /// The key of a store, in the open or sealed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,6 +49,11 @@ struct Sealed {
 
 fn pairs<T>(all: &[T]) -> impl Iterator<Item = [&T; 2]> {
     all.iter().enumerate().flat_map(|(at, first)| all[at + 1..].iter().map(move |second| [first, second]))
+}
+
+/// The names of the holders for each slot of a pair.
+fn named_pairs(recipients: &KeyRecipients) -> Vec<[String; 2]> {
+    pairs(&Vec::from_iter(recipients.holders.keys())).map(|pair| pair.map(|name| (*name).clone())).collect()
 }
 
 /// The key of the slot that these shares open.
@@ -94,6 +101,9 @@ impl KeyArea {
         let share =
             |of: &PublicKey| own.agree(of, &request, *of).ok_or(KeyError::Recipients("invalid public key"));
         let shares = holders.values().map(share).collect::<Result<Vec<_>, _>>()?;
+        let slot = |(pair, names): ([&Share; 2], _)| {
+            if recipients.barred.contains(&names) { EMPTY } else { wrap(key, &pair) }
+        };
         let mut cluster = Vec::new();
         if let Some(BasicRecipients { keys, machine, .. }) = &recipients.basic {
             if keys.len() > BasicRecipients::KEYS_MAX || machine.len() > NAME_LEN_MAX || !holders.is_empty() {
@@ -110,7 +120,7 @@ impl KeyArea {
             ephemeral: request.ephemeral,
             recipients: recipients.clone(),
             recovery: wrap(key, &[&share(&recipients.recovery)?]),
-            pairs: pairs(&shares).map(|pair| wrap(key, &pair)).collect(),
+            pairs: pairs(&shares).zip(named_pairs(recipients)).map(slot).collect(),
             cluster,
             open: (!recipients.is_sealed()).then(|| key.clone()),
         }))))
@@ -311,6 +321,8 @@ impl Sealed {
         }
         self.pairs =
             (0..count * count.saturating_sub(1) / 2).map(|_| reader.array()).collect::<Result<_, _>>()?;
+        let slots = named_pairs(&self.recipients).into_iter().zip(&self.pairs);
+        self.recipients.barred = slots.filter(|(_, slot)| **slot == EMPTY).map(|(names, _)| names).collect();
         Ok(self)
     }
 }
@@ -430,6 +442,22 @@ mod tests {
         let forged = Share { holder: shares[1].holder, secret: shares[0].secret };
         assert_eq!(locked.combine(&[shares[0].clone(), forged.clone()]), None);
         assert_eq!(locked.combine(&[forged, shares[0].clone(), shares[1].clone()]), Some(key));
+    }
+
+    #[test]
+    fn a_barred_pair_opens_nothing() {
+        let (key, holders) = (DiskKey::generate(), [(); 3].map(|()| HolderKey::generate()));
+        let named =
+            ["a1", "a2", "w"].map(str::to_owned).into_iter().zip(holders.iter().map(HolderKey::public));
+        let mut to = KeyRecipients::new(RecoveryKey::generate().public(), named.collect());
+        to.barred.insert(["a1", "a2"].map(str::to_owned));
+        let bytes = KeyArea::new(&key, [7; 16], Some(&to), &[]).unwrap().encode(&[7; 16]);
+        let locked =
+            Locked { osd: OsdId(0), store: [7; 16], area: KeyArea::decode(&bytes, &[7; 16]).unwrap() };
+        assert_eq!(locked.area.recipients(), Some(&to));
+        assert_eq!(locked.open_with(&holders[..2]), None);
+        assert_eq!(locked.open_with(&holders[1..]), Some(key));
+        assert!(locked.needs().starts_with("two of the machines a1, a2, w that are not in one room"));
     }
 
     #[test]

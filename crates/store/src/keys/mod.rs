@@ -76,9 +76,10 @@ impl Locked {
             );
         }
         let names: Vec<_> = recipients.holders.keys().map(|name| name.escape_debug().to_string()).collect();
+        let apart = if recipients.barred.is_empty() { "" } else { " that are not in one room" };
         match names.len() {
             0 | 1 => recovery,
-            _ => format!("two of the machines {}, or {recovery}", names.join(", ")),
+            _ => format!("two of the machines {}{apart}, or {recovery}", names.join(", ")),
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Since, Time
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::Arc;
 
 /// The change that produces `epoch` from the epoch before it.
 ///
@@ -69,6 +70,9 @@ pub struct OsdMapIncremental {
     /// New [`OsdMap::background`]; `None` keeps it.
     #[serde(default, with = "Since::<4>")]
     pub background: Option<super::Background>,
+    /// New [`OsdMap::stretch`]; `None` keeps it.
+    #[serde(default, with = "Since::<4>")]
+    pub stretch: Option<Option<Arc<super::Stretch>>>,
 }
 
 impl OsdMapIncremental {
@@ -99,6 +103,7 @@ impl OsdMapIncremental {
             ceph_since: None,
             shards: BTreeMap::new(),
             background: None,
+            stretch: None,
         }
     }
 }
@@ -133,6 +138,9 @@ impl OsdMap {
         map.ceph_since = change.ceph_since.unwrap_or(map.ceph_since);
         if let Some(crush) = &change.crush {
             map.crush = crush.clone();
+        }
+        if let Some(stretch) = &change.stretch {
+            map.stretch.clone_from(stretch);
         }
         map.pool_max = change.pool_max.unwrap_or(map.pool_max);
         replace(&mut map.pools, &change.pools);
@@ -187,6 +195,7 @@ impl OsdMap {
         change.levels = (self.levels != next.levels).then_some(next.levels);
         change.background = (self.background != next.background).then_some(next.background);
         change.ceph_since = (self.ceph_since != next.ceph_since).then_some(next.ceph_since);
+        change.stretch = (self.stretch != next.stretch).then(|| next.stretch.clone());
         change.crush = (self.crush != next.crush).then(|| next.crush.clone());
         change.pool_max = (self.pool_max != next.pool_max).then_some(next.pool_max);
         for (&pool, before, info) in self.pools.changes(&next.pools) {

@@ -11,6 +11,7 @@
 //! | clients that OSDs reject | `blocklist`, `subnet` |
 //! | who may connect, and do what | `auth` |
 //! | levels that daemons and clients must have | `levels` |
+//! | two rooms | `stretch` |
 //! | the CRUSH map inside | `crush` |
 //! | difference between two epochs | `incremental` |
 
@@ -26,6 +27,7 @@ mod levels;
 mod loss;
 mod osd;
 mod pool;
+mod stretch;
 mod subnet;
 
 pub use auth::{AuthEntity, AuthKey, KeyHash, ParseKeyHashError, PoolAccess, Rights};
@@ -39,11 +41,13 @@ pub use levels::Levels;
 pub use loss::Loss;
 pub use osd::{OsdInfo, OsdUuid};
 pub use pool::{Pool, PoolSnaps};
+pub use stretch::{Room, Stretch};
 pub use subnet::Subnet;
 
 use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 use thiserror::Error;
 
 /// A fraction in millionths. Integers let maps compare and hash exactly.
@@ -144,6 +148,9 @@ pub struct OsdMap {
     /// A copy of the settings for recovery and scrubs.
     #[serde(default, with = "Since::<4>")]
     pub background: Background,
+    /// The rooms, if the cluster is stretched over two.
+    #[serde(default, with = "Since::<4>")]
+    pub stretch: Option<Arc<Stretch>>,
 }
 
 /// Reason for which a map or a change is invalid.
@@ -270,6 +277,7 @@ impl OsdMap {
             ceph_since: None,
             shards: SharedMap::new(),
             background: Background::default(),
+            stretch: None,
         }
     }
 

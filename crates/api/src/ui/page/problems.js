@@ -24,11 +24,13 @@ const [MACHINE, NETWORK, LOGS, DISKS, VM, TIMELINE, BACKUPS, POOLS] = [
 
 /** @type {Record<string, [string, Place]>} */
 const PROBLEMS = {
+  ROOM_DARK: ['A room is dark', MACHINE],
+  ROOM_REDUNDANCY: ['The cluster would not survive the loss of a room', MACHINE],
   NODE_DOWN: ['A machine is down', MACHINE],
   NODE_MAINTENANCE: ['A machine is in maintenance', MACHINE],
   NODE_ADDRESS_UNREACHABLE: ['An address of a machine does not answer', NETWORK],
   NODE_CLOCK_SKEW: ['The clocks of the machines differ', MACHINE],
-  NODE_NO_RACK: ['A machine is in no rack', MACHINE],
+  NODE_NO_RACK: ['A machine is in no rack or room', MACHINE],
   NODE_DISK_LOW: ['A system disk is running out of space', MACHINE],
   NETWORK_FAULT: ['The network between machines is faulty', NETWORK],
   RECENT_CRASH: ['A daemon has crashed', LOGS],

@@ -12,6 +12,7 @@ interface Me { name: string; sees: string[]; changes: string[]; may_open_shells:
 
 interface Machine {
   name: string; state: string | null; local: boolean; address: string | null; cluster_address: string | null; version: string | null;
+  room: string | null; witness: boolean;
   mon: string | null; mgr: string | null; osds: number[]; osds_up: number;
   uptime_s?: number | null; kernel?: string; processors?: number; load?: number; memory_bytes?: number; memory_available_bytes?: number;
 }

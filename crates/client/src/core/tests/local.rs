@@ -1,7 +1,7 @@
 //! Reads from the replica on the client's machine.
 
 use super::*;
-use cairn_types::{Level, Weight};
+use cairn_types::{Level, Room, Stretch, Weight};
 
 /// A client beside the second replica of object `a`, with its connections to the primary and to that replica.
 fn beside_replica(change: impl FnOnce(&mut OsdMap, OsdId)) -> (Bench, ConnId, Option<ConnId>) {
@@ -70,5 +70,29 @@ fn pool_and_affinity_keep_reads_at_the_primary() {
     for change in changes {
         let (mut bench, primary, local) = beside_replica(change);
         assert_eq!((bench.request().0, local), (primary, None));
+    }
+}
+
+#[test]
+fn a_client_without_a_replica_reads_in_its_room() {
+    let mut bench = Bench::new();
+    bench.map.pools.get_mut(&POOL).unwrap().size = 2;
+    bench.core = Objecter::new(CLIENT, None);
+    bench.event(Event::Maps { full: Some(Box::new(bench.map.clone())), increments: Vec::new() });
+    let target = bench.core.maps.as_mut().unwrap().target(POOL, object("a").hash).unwrap();
+    let &[primary, replica] = target.full_acting_set().unwrap() else { panic!("not two replicas") };
+    let own = OsdId(3 - primary.0 - replica.0);
+    let room = |osds: &[OsdId]| Room {
+        name: osds[0].to_string(),
+        machines: osds.iter().map(|osd| (osd.to_string(), [*osd].into())).collect(),
+    };
+    for (rooms, expected) in [
+        ([room(&[primary]), room(&[own, replica])], replica),
+        ([room(&[own, primary]), room(&[replica])], primary),
+    ] {
+        bench.map.stretch = Some(Stretch { rooms, witness: String::new() }.into());
+        bench.core = Objecter::new(CLIENT, None).with_own_addresses(vec![addr(own.0, 1).socket.ip()]);
+        bench.event(Event::Maps { full: Some(Box::new(bench.map.clone())), increments: Vec::new() });
+        assert_eq!(bench.core.local_replica(&target).map_or(primary, |(osd, _)| osd), expected);
     }
 }

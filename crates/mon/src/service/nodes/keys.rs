@@ -8,7 +8,9 @@ use cairn_mon_api::NodeMap;
 use cairn_mon_api::keys::{
     ClusterKeys, HOLDERS_MIN, Holder, KeyCommand, KeyMap, KeyPolicy, KeyState, OsdKey, Protection,
 };
-use cairn_types::{Health, HealthCode, HostName, KeyRecipients, OsdId, OsdMap, Severity, Since, Timestamp};
+use cairn_types::{
+    Health, HealthCode, HostName, KeyRecipients, OsdId, OsdMap, Severity, Since, Stretch, Timestamp,
+};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,6 +63,14 @@ pub(super) fn change_policy(policy: &mut KeyPolicy, now: Timestamp, change: impl
     change(policy);
     if before != binding(policy) {
         (policy.version, policy.changed) = (policy.version + 1, now);
+    }
+}
+
+/// Keeps the holders of one room from opening a disk together.
+pub(in crate::service) fn follow_rooms(policy: &mut KeyPolicy, stretch: Option<&Stretch>, now: Timestamp) {
+    let barred = stretch.map(|stretch| policy.pairs_in_one_room(stretch)).unwrap_or_default();
+    if barred != policy.barred {
+        change_policy(policy, now, |policy| policy.barred = barred);
     }
 }
 

@@ -9,6 +9,7 @@ mod keys;
 pub mod machine;
 mod reports;
 
+pub(super) use keys::follow_rooms;
 pub use reports::Unreachable;
 pub(crate) use reports::drop_former_guests;
 

@@ -8,7 +8,8 @@ use super::{crush, edit, racks};
 use crate::service::auth::release_osd;
 use cairn_mon_api::{Adoption, Config, CrushChange, Location, OsdCommand, Readiness, Reply};
 use cairn_types::{
-    EntityAddr, Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, OsdUuid, PgId, Ratio, SharedMap, Timestamp, Weight,
+    EntityAddr, Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, OsdUuid, PgId, Ratio, Room, SharedMap, Timestamp,
+    Weight,
 };
 
 impl Command<OsdState> for OsdCommand {
@@ -32,10 +33,14 @@ impl Command<OsdState> for OsdCommand {
             }),
             OsdCommand::In { osds } => {
                 let done = for_each(draft, osds, |_, info| take_in(info))?;
-                // This also allows an OSD to boot that is quarantined because of its slow disk.
-                osds.iter().for_each(|osd| {
-                    quarantine::turn(draft, *osd, &[QuarantineState::Active], QuarantineState::Waived)
-                });
+                // This also allows an OSD to boot that is kept down because of its slow disk, or for flapping.
+                for osd in osds {
+                    quarantine::turn(draft, *osd, &[QuarantineState::Active], QuarantineState::Waived);
+                    let is_held = flapping_until(draft.next.osd_records.get(osd), draft.now).is_some();
+                    if let Some(record) = draft.next.osd_records.get_mut(osd).filter(|_| is_held) {
+                        record.mark_downs.clear();
+                    }
+                }
                 Ok(done)
             }
             OsdCommand::Down { osds } => {
@@ -282,7 +287,7 @@ pub(super) fn failed(draft: &mut Draft<'_>, osd: OsdId, up_from: Epoch) -> Resul
     if no_down {
         return Err(Refusal::FlagSet { flag: OsdFlag::NoDown, osd });
     }
-    let (up, of, min) = up_share(draft.next.counts, draft.config);
+    let (up, of, min) = up_share(draft.map(), draft.next.counts, draft.config);
     if !min.reached_by(up, of) {
         return Err(Refusal::TooFewUp { osd, up, of });
     }
@@ -291,9 +296,17 @@ pub(super) fn failed(draft: &mut Draft<'_>, osd: OsdId, up_from: Epoch) -> Resul
 }
 
 /// Returns the number of OSDs that are up, the number they are compared with, and the minimum ratio for
-/// marking an OSD down because of reports or silence. OSDs that are both out and down do not count.
-pub(super) fn up_share(osds: OsdCounts, config: &Config) -> (u64, u64, Ratio) {
-    (osds.up, osds.up_or_in, config.share("mon_osd_min_up_ratio"))
+/// marking an OSD down because of reports or silence. OSDs that are both out and down do not count. Of two
+/// rooms one suffices, however few of the OSDs it has.
+pub(super) fn up_share(map: &OsdMap, osds: OsdCounts, config: &Config) -> (u64, u64, Ratio) {
+    let min = config.share("mon_osd_min_up_ratio");
+    let of_room = |room: &Room| {
+        OsdCounts::of(&room.osds().filter_map(|osd| Some((osd, *map.osds.get(&osd)?))).collect())
+    };
+    let rooms = map.stretch.iter().flat_map(|stretch| &stretch.rooms).map(of_room);
+    let is_enough = |osds: &OsdCounts| osds.up > 0 && min.reached_by(osds.up, osds.up_or_in);
+    let osds = [osds].into_iter().chain(rooms).find(is_enough).unwrap_or(osds);
+    (osds.up, osds.up_or_in, min)
 }
 
 /// Returns the number of OSDs that are in, the total number, and the minimum ratio for marking an OSD out

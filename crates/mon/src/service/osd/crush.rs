@@ -47,7 +47,7 @@ pub(super) fn replace(osd_map: &mut OsdMap, map: &CrushMap) -> Result<(), Refusa
     if bytes != osd_map.crush.bytes() {
         osd_map.crush = CrushBlob::new(osd_map.crush.version + 1, bytes);
     }
-    Ok(())
+    super::stretch::follow(osd_map, map)
 }
 
 /// Finds or creates the buckets of a location, from the top down. Returns the lowest one.

@@ -2,7 +2,7 @@
 
 use super::limits::{MAX_CRUSH_CHANGES, MAX_PGS_EXAMINED, NAME_LEN_MAX};
 use super::upmap::{self, WORK_PER_PG};
-use super::{Draft, Refusal, clip, crush, racks, rules};
+use super::{Draft, Refusal, clip, crush, racks, rules, stretch};
 use crate::Canary;
 use cairn_crush::layout::Layout;
 use cairn_crush::{CrushMap, Scratch};
@@ -70,6 +70,12 @@ fn apply_one(map: &mut OsdMap, crush: &mut CrushMap, change: &CrushChange) -> Re
             check_lengths(rack.iter().chain([host]))?;
             racks::move_host(crush, host, rack.as_deref())?;
         }
+        CrushChange::Host(host) => {
+            check_lengths([host])?;
+            racks::add_host(crush, host)?;
+        }
+        CrushChange::Stretch(Some(spec)) => stretch::begin(map, crush, spec)?,
+        CrushChange::Stretch(None) => stretch::end(map, crush)?,
         CrushChange::Replace { bytes } => *crush = crush::replacement(bytes, map)?,
         CrushChange::Rule(rule) => drop(rules::provide(crush, rule)?),
         CrushChange::PoolRule { pool, rule } => set_rule(map, *pool, rules::provide(crush, rule)?)?,

@@ -4,14 +4,15 @@
 //! not even the system of the target's machine answers. A report names the
 //! incarnation it refers to (`up_from`), so that a report about an earlier incarnation cannot affect the
 //! current one. Reporters are counted by host. [`REPORTER_HOSTS`] hosts are needed, or one if only one host
-//! besides the target's has an OSD up.
+//! besides the target's has an OSD up. When two rooms lose each other, each accuses the other: for a while, the
+//! winner's OSDs are only marked down if one of their own room agrees.
 
 use super::crush::Topology;
 use super::limits::MAX_REPORTERS;
 use super::timing::{REPORT_LIFETIME_MS, REPORTER_HOSTS};
 use cairn_mon_api::timing::{HEARTBEAT_GRACE_MS, UNANSWERED_MS};
 use cairn_mon_api::{Evidence, FailureReport};
-use cairn_types::{Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, SharedMap};
+use cairn_types::{Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, Room, SharedMap};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -97,6 +98,8 @@ pub(super) struct Rules<'a> {
     pub grace_ms: u64,
     /// Whether the minimum ratio of OSDs that are up allows marking another one down.
     pub may_lose_one: bool,
+    /// The room that goes on if the two lose each other.
+    pub winner: Option<&'a Room>,
 }
 
 impl Rules<'_> {
@@ -115,6 +118,8 @@ impl Rules<'_> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Case {
     up_from: Epoch,
+    /// Time of the first of its reports.
+    since_ms: u64,
     /// For each reporter, the leader's monotonic time in milliseconds at which its report expires.
     reporters: BTreeMap<OsdId, u64>,
     /// What the last of them has reported.
@@ -156,9 +161,10 @@ impl Reports {
             | Evidence::Refused
             | Evidence::Contradiction => {}
         }
-        let case = self.cases.entry(target).or_insert(Case { up_from, reporters: BTreeMap::new(), evidence });
-        if case.up_from != up_from {
-            *case = Case { up_from, reporters: BTreeMap::new(), evidence };
+        let new = || Case { up_from, since_ms: at_ms, reporters: BTreeMap::new(), evidence };
+        let case = self.cases.entry(target).or_insert_with(new);
+        if case.up_from != up_from || case.reporters.is_empty() {
+            *case = new();
         }
         if case.reporters.len() < MAX_REPORTERS || case.reporters.contains_key(&reporter) {
             case.reporters.insert(reporter, at_ms + REPORT_LIFETIME_MS);
@@ -190,14 +196,15 @@ impl Reports {
     fn judge(&self, target: OsdId, rules: Rules<'_>, at_ms: u64) -> Verdict {
         let Some(case) = self.cases.get(&target) else { return Verdict::Ignored };
         let Rules { map, hosts, .. } = rules;
-        let reporting: BTreeSet<Cow<'_, str>> = case
-            .reporters
-            .iter()
-            .filter(|(reporter, until)| **until > at_ms && map.is_up(**reporter))
-            .map(|(reporter, _)| hosts.topology.host(*reporter))
-            .collect();
+        let reporters = case.reporters.iter().filter(|(osd, until)| **until > at_ms && map.is_up(**osd));
+        let mut reporters = reporters.map(|(osd, _)| *osd);
+        let reporting: BTreeSet<Cow<'_, str>> =
+            reporters.clone().map(|osd| hosts.topology.host(osd)).collect();
         let needed = hosts.needed(target);
-        if reporting.len() < needed {
+        let is_overruled = rules.winner.is_some_and(|room| {
+            at_ms < case.since_ms + rules.grace_ms && room.has(target) && !reporters.any(|osd| room.has(osd))
+        });
+        if reporting.len() < needed || is_overruled {
             return Verdict::Waiting { hosts: reporting.len(), needed };
         }
         rules.dead()
@@ -207,7 +214,8 @@ impl Reports {
     /// marked down according to the rest, because a new map may have changed the number of reporters needed.
     pub fn sweep(&mut self, rules: Rules<'_>, at_ms: u64) -> Vec<OsdId> {
         self.cases.retain(|target, case| {
-            case.reporters.retain(|_, until| *until > at_ms);
+            // What an OSD has said before it went down must not count when it returns.
+            case.reporters.retain(|reporter, until| *until > at_ms && rules.map.is_up(*reporter));
             let info = rules.map.osds.get(target);
             !case.reporters.is_empty() && info.is_some_and(|info| info.up && info.up_from == case.up_from)
         });

@@ -11,6 +11,7 @@
 //! | flags, ratios, blocklist | `cluster` |
 //! | the switch and the secrets of the Ceph protocol | `ceph` |
 //! | location of the OSDs; its edits; racks; rules | `crush`; `edit`; `racks`; `rules` |
+//! | two rooms | `stretch` |
 //! | full maps, increments, trimming; numbers of OSDs up and in | `history`, `counts` |
 //! | selection of maps for a subscriber | `subscription` |
 //! | failure reports, down → out | `failure`, `watch` |
@@ -41,6 +42,7 @@ mod shared_disks;
 mod slow;
 mod snap_ids;
 mod split;
+pub mod stretch;
 pub mod subscription;
 mod upmap;
 mod watch;
@@ -51,7 +53,7 @@ pub use counts::OsdCounts;
 pub use failure::Verdict;
 pub use health::mixed_classes;
 pub use history::{HistoryPart, OsdMapHistory};
-pub use pool::{DEFAULT_SIZE, min_size_after, usual_min_size};
+pub use pool::{default_size, min_size_after, usual_min_size};
 pub use quarantine::{Quarantine, QuarantineState};
 pub use snap_ids::{SnapRecord, SnapRecords};
 pub use watch::Watch;
@@ -166,6 +168,10 @@ impl Working {
 
     pub(super) fn set_background(&mut self, background: cairn_types::Background) {
         self.osd_map.background = background;
+    }
+
+    pub(super) fn stretch(&self) -> Option<&cairn_types::Stretch> {
+        self.osd_map.stretch.as_deref()
     }
 
     /// The cluster's level after the requests so far.

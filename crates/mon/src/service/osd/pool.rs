@@ -4,10 +4,10 @@ use super::clip;
 use super::crush;
 use super::limits::{MAX_PG_NUM, MAX_POOL_SIZE, MAX_POOLS, NAME_LEN_MAX};
 use super::timing::{MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
-use super::{Command, Draft, OsdState, Refusal, edit, snap_ids, split};
+use super::{Command, Draft, OsdState, Refusal, edit, rules, snap_ids, split, stretch};
 use crate::service::vms::images;
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting, Reply, ScaleStep};
-use cairn_types::{OsdId, OsdMap, Pool, PoolFlag, PoolId};
+use cairn_types::{OsdId, OsdMap, Pool, PoolFlag, PoolId, Stretch};
 use cairn_wire::ErrorCode;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +25,11 @@ const PG_NUM_CHOSEN_MAX: u32 = 4096;
 const PG_NUM_SMALL: u32 = 32;
 /// Most settings in one edit.
 const EDIT_SETTINGS_MAX: usize = 32;
+
+/// Returns the `size` of a new pool for which none is given.
+pub fn default_size(map: &OsdMap) -> u8 {
+    if map.stretch.is_some() { Stretch::SIZE } else { DEFAULT_SIZE }
+}
 
 /// Returns the `min_size` of a new pool for which none is given. No write rests on a single disk unless the pool has
 /// one replica.
@@ -91,10 +96,14 @@ fn create(
     if map.pools.len() >= MAX_POOLS {
         return Err(Refusal::TooMany { what: "pools", limit: MAX_POOLS });
     }
-    let size = size.unwrap_or(DEFAULT_SIZE);
+    let size = size.unwrap_or(default_size(map));
     let min_size = min_size.unwrap_or(usual_min_size(size));
     check_sizes(size, min_size)?;
-    let crush_rule = crush::rule(&draft.crush()?, rule)?;
+    let crush_rule = if rule.is_none() && map.stretch.is_some() && size == Stretch::SIZE {
+        draft.change_crush(|crush| rules::provide(crush, &stretch::usual_rule()))?
+    } else {
+        crush::rule(&draft.crush()?, rule)?
+    };
     let map = &mut draft.next.osd_map;
     let load = Load::of(map, crush_rule, None)?;
     let pg_num = pg_num.unwrap_or_else(|| choose_pg_num(load, size));

@@ -89,7 +89,7 @@ pub(super) fn begin(
         // time.
         return Err(Refusal::Busy { osd });
     }
-    let (up, of, min) = command::up_share(draft.next.counts, draft.config);
+    let (up, of, min) = command::up_share(draft.map(), draft.next.counts, draft.config);
     if !min.reached_by(up, of) {
         return Err(Refusal::TooFewUp { osd, up, of });
     }

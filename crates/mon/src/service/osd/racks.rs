@@ -7,16 +7,26 @@ use cairn_mon_api::Location;
 use cairn_types::OsdMap;
 use cairn_wire::ErrorCode;
 
-const RACK: &str = "rack";
+pub(super) const RACK: &str = "rack";
 /// The root below which new hosts wait for their rack. No rule takes it.
 pub(super) const WAITING_ROOT: &str = "no_rack";
 
-fn parent(map: &CrushMap, item: i32) -> Option<i32> {
+pub(super) fn parent(map: &CrushMap, item: i32) -> Option<i32> {
     map.parents_of(item).map(|bucket| bucket.id).find(|&id| !map.is_shadow(id))
 }
 
-fn has_type(map: &CrushMap, item: i32, kind: &str) -> bool {
+pub(super) fn has_type(map: &CrushMap, item: i32, kind: &str) -> bool {
     map.bucket(item).is_some_and(|bucket| map.type_by_name(kind) == Some(bucket.kind.into()))
+}
+
+/// Adds a host without OSDs below the default root, unless it exists.
+pub(super) fn add_host(map: &mut CrushMap, name: &str) -> Result<(), Refusal> {
+    if map.item_by_name(name).is_none() {
+        let root = map.item_by_name(DEFAULT_ROOT).ok_or(Refusal::BadLocation)?;
+        let host = map.add_bucket(name, HOST, Algorithm::Straw2)?;
+        map.link(host, root)?;
+    }
+    Ok(())
 }
 
 /// Moves a host into a rack, or out of its own. A rack disappears with its last host.
@@ -58,12 +68,13 @@ pub(super) fn move_host(map: &mut CrushMap, name: &str, rack: Option<&str>) -> R
 /// to wait: CRUSH drops a copy each time that it draws such a host.
 pub(super) fn admit(osd_map: &OsdMap, map: &CrushMap, location: &Location) -> Location {
     let rules = osd_map.pools.values().filter_map(|pool| map.rules.get(pool.crush_rule as usize)?.as_ref());
-    let needs_rack = rules.flat_map(|rule| &rule.steps).any(|step| match *step {
-        Step::ChooseFirstn { kind, .. } | Step::ChooseleafFirstn { kind, .. } => {
-            map.type_by_name(RACK).is_some_and(|rack| kind >= rack)
-        }
-        _ => false,
-    });
+    let needs_rack = osd_map.stretch.is_some()
+        || rules.flat_map(|rule| &rule.steps).any(|step| match *step {
+            Step::ChooseFirstn { kind, .. } | Step::ChooseleafFirstn { kind, .. } => {
+                map.type_by_name(RACK).is_some_and(|rack| kind >= rack)
+            }
+            _ => false,
+        });
     let is_new = |(kind, name): &(String, String)| kind == HOST && map.item_by_name(name).is_none();
     let mut location = location.clone();
     if needs_rack && location.len() == 2 && location.iter().any(is_new) {

@@ -6,8 +6,8 @@ use super::failure::{Hosts, Reports, Rules};
 use super::limits::MAX_TRIM_PER_TRANSACTION;
 use super::slow::{SlowDisk, Spell};
 use super::timing::{
-    BEACON_GRACE_MS, EPOCHS_KEPT_MIN, MGR_DEAF_AFTER_MS, QUARANTINE_AFTER_MS, REDUNDANCY_RETRY_MS,
-    SETTLED_AFTER_MS, SLOW_DISK_AFTER_MS,
+    BEACON_GRACE_MS, EPOCHS_KEPT_MIN, LAST_ROOM_OUT_MS, MGR_DEAF_AFTER_MS, QUARANTINE_AFTER_MS,
+    REDUNDANCY_RETRY_MS, SETTLED_AFTER_MS, SLOW_DISK_AFTER_MS,
 };
 use super::{Block, ClusterState, QuarantineState, Verdict, quarantine, redundancy, slow};
 use crate::service::watch::{Due, Observe, ms, note};
@@ -43,6 +43,10 @@ pub struct Watch {
     blocks: SharedMap<Fenced, Block>,
     /// Machines of the state that was last observed.
     nodes: SharedMap<HostName, NodeInfo>,
+    /// The name of the room that was dark in it.
+    dark_room: Option<String>,
+    /// The index of the room that goes on if the two lose each other.
+    pub winner: Option<usize>,
 }
 
 impl Observe for Watch {
@@ -59,6 +63,11 @@ impl Observe for Watch {
             note(&mut self.down_since, osd, run(false).map(|info| (info.down_at, at)));
         }
         self.osds = map.osds.clone();
+        let dark_room = map.dark_room().map(|(dark, _)| dark.name.clone());
+        if std::mem::replace(&mut self.dark_room, dark_room) != self.dark_room {
+            // The OSDs of a room do not return in the same instant.
+            self.down_since.values_mut().for_each(|(_, since)| *since = at);
+        }
         for (name, before, node) in self.nodes.changes(&state.services.nodes.nodes) {
             if is_serviced(before) && !is_serviced(node) {
                 let host = |osd| self.hosts.topology.host(osd);
@@ -111,7 +120,7 @@ impl Watch {
         if let Some((_, last_seen)) = self.last_seen.get_mut(&report.reporter) {
             *last_seen = ms(now);
         }
-        let verdict = self.reports.take(report, rules(state, &self.hosts), ms(now));
+        let verdict = self.reports.take(report, rules(state, &self.hosts, self.winner), ms(now));
         let dead = LeaderCommand::OsdFailed { osd: report.target, up_from: report.up_from };
         (verdict, (verdict == Verdict::Dead).then_some(Request::Leader(dead)))
     }
@@ -138,7 +147,7 @@ impl Watch {
         now: Steady,
     ) -> Option<PathReport> {
         let FailureReport { reporter, target, up_from, evidence } = *report;
-        let Rules { map, grace_ms, .. } = rules(state, &self.hosts);
+        let Rules { map, grace_ms, .. } = rules(state, &self.hosts, self.winner);
         let is_lasting = match evidence {
             Evidence::Silence { for_ms } => for_ms >= 2 * grace_ms,
             other => other == Evidence::Refused,
@@ -196,7 +205,7 @@ impl Watch {
 
     fn find_dead(&mut self, state: &ClusterState, now: Steady, due: &mut Due) {
         let map = state.osd_map();
-        let rules = rules(state, &self.hosts);
+        let rules = rules(state, &self.hosts, self.winner);
         let mut dead = self.reports.sweep(rules, ms(now));
         if let Some(end) = self.reports.next_end_ms() {
             due.reached(end, now);
@@ -286,8 +295,15 @@ impl Watch {
         }
         let serviced = self.nodes.iter().filter(|(_, node)| is_serviced(Some(node)));
         let serviced: BTreeSet<&str> = serviced.map(|(name, _)| name.as_str()).collect();
+        let dark_room = map.dark_room();
         for (&osd, (_, since)) in &self.down_since {
             let Some(info) = map.osds.get(&osd) else { continue };
+            let interval_ms = match dark_room {
+                // The rule has no other place for its replicas.
+                Some((dark, _)) if dark.has(osd) => continue,
+                Some(_) => interval_ms.min(LAST_ROOM_OUT_MS),
+                None => interval_ms,
+            };
             // An OSD that has never booted has no data to copy elsewhere.
             if !info.is_in() || info.up_from == Epoch(0) || !due.reached(since + interval_ms, now) {
                 continue;
@@ -307,13 +323,14 @@ fn is_serviced(node: Option<&NodeInfo>) -> bool {
     node.is_some_and(|node| node.maintenance_since.is_some())
 }
 
-fn rules<'a>(state: &'a ClusterState, hosts: &'a Hosts) -> Rules<'a> {
-    let (up, of, min_up) = up_share(state.osd_maps().counts(), state.config());
+fn rules<'a>(state: &'a ClusterState, hosts: &'a Hosts, winner: Option<usize>) -> Rules<'a> {
+    let (up, of, min_up) = up_share(state.osd_map(), state.osd_maps().counts(), state.config());
     Rules {
         map: state.osd_map(),
         hosts,
         grace_ms: state.config().of_monitors("osd_heartbeat_grace_ms"),
         may_lose_one: min_up.reached_by(up, of),
+        winner: state.osd_map().stretch.as_deref().zip(winner).map(|(stretch, room)| &stretch.rooms[room]),
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Findings {
     pub monitors: BTreeSet<String>,
     /// Machines with faulty paths to several others on a network.
     pub faulty_ports: BTreeSet<(Network, String)>,
+    /// The index of a room that has all writes, while the other one catches up.
+    pub room_ahead: Option<usize>,
 }
 
 fn has_firewall(paths: &[(usize, &Path)]) -> bool {
@@ -59,7 +61,7 @@ fn describe(host: &str, others: &str, paths: &[(usize, &Path)]) -> (String, &'st
 impl Paths {
     /// Returns the problems to show now.
     pub fn findings(&self, state: &ClusterState, now: Steady) -> Findings {
-        let mut found = Findings::default();
+        let mut found = Findings { room_ahead: self.room_ahead(state), ..Findings::default() };
         if !self.paths.is_empty() {
             self.find_on(Network::Public, state, ms(now), &mut found);
             self.find_on(Network::Cluster, state, ms(now), &mut found);

@@ -26,7 +26,7 @@ const SILENT_EXTRA_MS: u64 = 1_900;
 /// Least time between two counts of all PGs.
 const WEIGH_INTERVAL_MS: u64 = 500;
 
-type Up = BTreeMap<String, Vec<OsdId>>;
+pub(super) type Up = BTreeMap<String, Vec<OsdId>>;
 
 /// For each machine, the PGs that would have fewer replicas than `min_size` without it.
 fn stopped_pgs<'a>(state: &ClusterState, up: &'a Up) -> BTreeMap<&'a str, u64> {
@@ -117,8 +117,15 @@ impl Paths {
         digest: Option<&Digest>,
         now: Steady,
     ) -> Vec<LeaderCommand> {
+        let rooms = state.osd_map().stretch.as_deref().zip(self.winner(state, now));
         let (map, up, now) = (state.osd_map(), self.up(state), ms(now));
         let (mut edges, mut given) = self.disputes(state, &up, quorum.leader.as_deref(), now);
+        if let Some((stretch, winner)) = rooms {
+            let serving = edges.iter().filter(|hosts| hosts.iter().all(|host| up.contains_key(*host)));
+            given.extend(serving.filter_map(|hosts| self.losing_end(stretch, winner, *hosts, now)));
+            given.extend(self.severed_among(map, &up, now));
+            edges.retain(|hosts| !hosts.iter().any(|host| given.contains(host)));
+        }
         // A machine that is out stays the culprit while the others serve. Otherwise the last faulty paths of a repair
         // would make a smaller set of the machines that have the newest writes.
         if !lacks_replicas(digest) && !Canary::RepairDownsServing.is_on() {
@@ -212,9 +219,18 @@ impl Paths {
             return Ok(());
         }
         self.heard(state, osd, now);
+        let has_newest = digest.is_some_and(|digest| has_newest_writes(state, digest, osd));
+        let stretch = state.osd_map().stretch.as_deref();
+        let room = stretch.and_then(|stretch| stretch.room_of_osd(osd));
+        if let Some(room) = room.filter(|_| has_newest) {
+            self.rooms.take_over(room, ms(now));
+        }
+        // The loser's machines go out instead.
+        let loser = room.filter(|_| room == self.winner(state, now)).map(|room| 1 - room);
+        let yields = |other: &str| loser.is_some() && stretch.and_then(|it| it.room_of(other)) == loser;
         let (host, up, now) = (self.topology.host(osd), self.up(state), ms(now));
         let is_missed = is_needed && digest.is_none_or(has_inactive_pgs);
-        let takes_over = up.len() == 1 && digest.is_some_and(|digest| has_newest_writes(state, digest, osd));
+        let takes_over = up.len() == 1 && has_newest;
         for (hosts, path) in self.public().filter(|(_, path)| !takes_over && now < path.probation_end()) {
             let Some(end) = hosts.iter().position(|name| *name == host).map(|own| 1 - own) else { continue };
             let other = hosts[end];
@@ -223,6 +239,7 @@ impl Paths {
             let relieves = self.culprits.contains(other) && !self.culprits.contains(&*host);
             // The map keeps dead OSDs up while too few others are.
             if up.contains_key(other)
+                && !yields(other)
                 && path.alive(now)[end].is_some()
                 && !(carries_data && (is_missed || relieves)
                     || path.spares_links() && is_missed && lacks_replicas(digest))

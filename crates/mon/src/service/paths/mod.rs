@@ -9,11 +9,13 @@
 //! | which machines go out, and when they may return | `isolate` |
 //! | the smallest set of machines that has an end of each faulty path | `cover` |
 //! | whether a leader on one of two machines may trust its own port | `witness` |
+//! | which of two rooms goes on | `rooms` |
 //! | the words for operators | `health` |
 
 mod cover;
 mod health;
 mod isolate;
+mod rooms;
 mod witness;
 
 pub use health::Findings;
@@ -135,6 +137,7 @@ pub struct Paths {
     /// Earliest time at which the PGs of machines are counted again.
     weigh_at: u64,
     own_port: witness::OwnPort,
+    rooms: rooms::Rooms,
 }
 
 impl Paths {

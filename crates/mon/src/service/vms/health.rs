@@ -71,3 +71,10 @@ pub fn stop_risks(view: View<'_>) -> BTreeMap<String, Vec<StopRisk>> {
     let shown = |risks: Vec<String>| risks.into_iter().take(MAX_DETAIL_LINES).map(StopRisk::Vm).collect();
     all.into_iter().map(|(node, risks)| (node.to_string(), shown(risks))).collect()
 }
+
+/// Returns the risks for the VMs of a room.
+pub fn room_stop_risks(view: View<'_>, room: &str) -> Vec<StopRisk> {
+    let Ok(room) = room.parse() else { return Vec::new() };
+    let risks = health::room_stop_risks(&view.state.services.vms.ha, view.machines, &room);
+    risks.into_iter().take(MAX_DETAIL_LINES).map(StopRisk::Vm).collect()
+}

@@ -95,7 +95,7 @@ pub fn check_present(state: &ClusterState, vm: &VmName) -> Result<(), NoPlace> {
     }
 }
 
-/// Returns where the VMs of a machine would start if it were lost now.
+/// Returns where the VMs of a machine or a room would start if it were lost now.
 pub fn whatif(state: &ClusterState, machines: &Machines, lost: &HostName) -> WhatIf {
     let plan = cairn_ha::placement::whatif(&state.services.vms.ha, machines, lost);
     plan.into_iter().map(|(vm, place)| (vm.clone(), check_present(state, &vm).and(place))).collect()

@@ -9,9 +9,9 @@ use crate::service::watch::{Due, Observe};
 use cairn_core::{Core, Now, Steady};
 use cairn_ha::limits::MAX_PROBED;
 use cairn_ha::manager::{Effect, Event, Manager, Storage};
-use cairn_ha::{Answer, Machines, Renewal, State, Status, Vm};
-use cairn_mon_api::{LeaderCommand, VmMap};
-use cairn_types::{Digest, HostName, PgState, PoolId, Timestamp};
+use cairn_ha::{Answer, Machines, Renewal, Sites, State, Status, Vm};
+use cairn_mon_api::{LeaderCommand, NodeInfo, VmMap};
+use cairn_types::{Digest, Epoch, HostName, PgState, PoolId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -28,6 +28,17 @@ pub fn is_used(state: &State) -> bool {
     !state.vms.is_empty() || !state.fenced.is_empty()
 }
 
+fn sites(state: &ClusterState) -> Sites {
+    let (mut sites, stretch) = (Sites::default(), state.osd_map().stretch.as_deref());
+    for (name, node) in &state.services.nodes.nodes {
+        let room =
+            stretch.and_then(|stretch| stretch.rooms[stretch.room_of(name.as_str())?].name.parse().ok());
+        sites.witnesses.extend(node.labels.contains_key(NodeInfo::WITNESS_LABEL).then(|| name.clone()));
+        sites.rooms.extend(room.map(|room| (name.clone(), room)));
+    }
+    sites
+}
+
 /// What the leader keeps about VMs.
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
@@ -41,6 +52,11 @@ pub struct Watch {
     storage: Storage,
     /// Whether OSDs that are up cannot reach each other.
     pub are_osds_divided: bool,
+    /// See [`Storage::severed`].
+    pub severed: BTreeSet<HostName>,
+    sites: Sites,
+    /// The map from which `storage` has its OSDs.
+    storage_epoch: Epoch,
     /// Time of the newest statistics.
     digest_at: Steady,
     /// Answers for machines. They are sent at once.
@@ -134,7 +150,7 @@ impl Watch {
                 None => vms.remove(name),
             };
         }
-        State { vms, ..map.ha.clone() }
+        State { vms, sites: self.sites.clone(), ..map.ha.clone() }
     }
 
     /// Tells the manager which pools do not serve.
@@ -160,11 +176,16 @@ impl Watch {
     fn look_at_storage(&mut self, state: &ClusterState, digest: Option<&Digest>, now: Steady, due: &mut Due) {
         let map = state.osd_map();
         let mut storage = self.storage.clone();
-        if let Some(digest) = digest.filter(|_| self.manager.is_some()) {
+        storage.severed.clone_from(&self.severed);
+        if self.manager.is_some() && std::mem::replace(&mut self.storage_epoch, map.epoch) != map.epoch {
+            let dark = map.dark_room().into_iter().flat_map(|(dark, _)| dark.machines.keys());
+            storage.dark = dark.filter_map(|name| name.parse().ok()).collect();
             let up = map.osds.values().filter(|info| info.up && info.is_in()).filter_map(|info| info.public);
             let machines: BTreeMap<_, _> = up.map(|addr| (addr.socket.ip(), addr.socket)).collect();
             storage.osds =
                 machines.into_values().filter(|addr| !addr.ip().is_loopback()).take(MAX_PROBED).collect();
+        }
+        if let Some(digest) = digest.filter(|_| self.manager.is_some()) {
             let is_current = map.osds.values().all(|info| info.down_at <= digest.osdmap_epoch);
             let serves = |state: &PgState| state.has(PgState::ACTIVE) && !state.has(PgState::STALE);
             let serving = map.pools.iter().filter(|(id, pool)| {
@@ -189,6 +210,9 @@ impl Watch {
         self.is_behind |= self.manager.take_if(|_| 3 * gap_ms > 2 * self.known.1.lease_ms).is_some();
         if !std::mem::take(&mut self.is_behind) {
             return;
+        }
+        if is_used(&state.services.vms.ha) {
+            self.sites = sites(state);
         }
         let ha = self.with_needs(&state.services.vms);
         self.known = (state.services.vms.clone(), ha.clone());

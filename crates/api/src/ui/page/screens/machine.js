@@ -26,7 +26,7 @@ function summary(shown, { vms }) {
   return [
     h('div', { class: 'cards' },
       card('Usage', facts({ Load: load, Memory: memory, VMs: own.length, Assigned: `${count(total('cpus'), 'CPU')}, ${bytes(total('memory'))}` })),
-      card('Daemons', facts({ Monitor: shown.mon, Manager: shown.mgr, OSDs: `${shown.osds_up} of ${shown.osds.length} up`, Version: shown.version })),
+      card('Daemons', facts({ ...(shown.room && { Room: shown.room }), Monitor: shown.mon, Manager: shown.mgr, OSDs: `${shown.osds_up} of ${shown.osds.length} up`, Version: shown.version })),
       card('System', facts({ Address: shown.address, 'Cluster network': shown.cluster_address, Kernel: shown.kernel,
         Uptime: shown.state !== 'down' && shown.uptime_s ? age(0, shown.uptime_s * 1000) : null }))),
     metrics(shown.name),

@@ -15,12 +15,14 @@ const GIB = 2 ** 30;
 /** @param {any} data */
 export function machines(data) {
   const { me, nodes, vms } = data;
+  const hasRooms = nodes.some((/** @type {Machine} */ node) => node.room);
+  const room = (/** @type {Machine} */ node) => (hasRooms ? [node.room ?? (node.witness ? 'witness' : null)] : []);
   return [
     h('div', { class: 'heading' }, h('h1', null, 'Machines and disks'), may(me, '/nodes') && rebootAll()),
     work(data),
-    table('Machines', ['Name', 'State', 'Address', 'Monitor', 'Manager', '>VMs', '>OSDs up', 'Memory', 'Version', ''],
+    table('Machines', ['Name', 'State', ...(hasRooms ? ['Room'] : []), 'Address', 'Monitor', 'Manager', '>VMs', '>OSDs up', 'Memory', 'Version', ''],
       nodes.map((/** @type {Machine} */ node) => [isMachine(node) ? linkTo('machine', node.name) : node.name, node.state && badge(machineStatus(node)),
-        node.address, node.mon, node.mgr, vms.filter((/** @type {Vm} */ vm) => vm.node === node.name).length,
+        ...room(node), node.address, node.mon, node.mgr, vms.filter((/** @type {Vm} */ vm) => vm.node === node.name).length,
         `${node.osds_up} of ${node.osds.length}`, usage(node, true)[1], node.version,
         // Without an agent, a machine is only a name.
         may(me, `/nodes/${node.name}`) && node.state !== null ? [maintenance(node), restart(node)] : '']),

@@ -179,7 +179,7 @@ fn flapping(view: View<'_>, health: &mut Health) {
     });
     let detail: Vec<String> = kept_down.collect();
     let summary = format!("{} kept down for flapping", count_of(detail.len() as u64, "OSD"));
-    let step = "look at its log, its disk and both its networks; it may boot again at the time given";
+    let step = "look at its log, its disk and both its networks; it boots again at the time given, or after `cairn osd in ID`";
     add(health, HealthCode::OsdFlapping, Severity::Warning, summary, detail, step);
 }
 

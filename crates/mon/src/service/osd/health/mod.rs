@@ -5,6 +5,7 @@ mod daemons;
 mod data;
 mod placement;
 mod pools;
+mod rooms;
 mod space;
 
 pub use placement::mixed_classes;
@@ -19,4 +20,5 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     coding::check(view, health);
     space::check(view, health);
     placement::check(view, health);
+    rooms::check(view, health);
 }

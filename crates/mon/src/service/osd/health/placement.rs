@@ -4,7 +4,9 @@ use super::{View, add, count_of};
 use crate::service::osd::crush::{self, Topology};
 use crate::service::osd::racks::WAITING_ROOT;
 use cairn_crush::CrushMap;
+use cairn_mon_api::NodeInfo;
 use cairn_types::{Health, HealthCode, OsdId, OsdMap, Severity};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
@@ -15,14 +17,23 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     let step = "the slowest disks set the speed: choose a class with `cairn pool set POOL --class CLASS`";
     add(health, HealthCode::PoolMixedClasses, Severity::Warning, summary, detail, step);
 
-    let Some(waiting) = crush.item_by_name(WAITING_ROOT) else { return };
-    let topology = Topology::of(&map.crush);
-    let hosts: BTreeSet<_> =
-        crush.devices_below(waiting).into_iter().map(|osd| topology.host(OsdId(osd))).collect();
-    let detail = hosts.iter().map(|host| format!("the OSDs of {host} get no data")).collect();
-    let summary = format!("{} without a rack", count_of(hosts.len() as u64, "machine"));
-    let step = "name the rack with `cairn osd crush rack RACK MACHINE`";
-    add(health, HealthCode::NodeNoRack, Severity::Warning, summary, detail, step);
+    let waiting = crush.item_by_name(WAITING_ROOT).map(|root| crush.devices_below(root)).unwrap_or_default();
+    let topology = LazyCell::new(|| Topology::of(&map.crush));
+    let hosts: BTreeSet<String> =
+        waiting.into_iter().map(|osd| topology.host(OsdId(osd)).into_owned()).collect();
+    let mut detail: Vec<String> =
+        hosts.iter().map(|host| format!("the OSDs of {host} get no data")).collect();
+    for (name, node) in &view.state.services.nodes.nodes {
+        let lacks_room = map.stretch.as_ref().is_some_and(|stretch| stretch.room_of(name.as_str()).is_none());
+        if lacks_room && !hosts.contains(name.as_str()) && !node.labels.contains_key(NodeInfo::WITNESS_LABEL)
+        {
+            detail.push(format!("the plans for the loss of a room leave {name} out"));
+        }
+    }
+    let kind = if map.stretch.is_some() { "room" } else { "rack" };
+    let summary = format!("{} without a {kind}", count_of(detail.len() as u64, "machine"));
+    let step = format!("name the {kind} with `cairn osd crush rack {} MACHINE`", kind.to_uppercase());
+    add(health, HealthCode::NodeNoRack, Severity::Warning, summary, detail, &step);
 }
 
 /// Returns a sentence for each pool that mixes device classes. A rule that names each of them does so on purpose.
