@@ -581,7 +581,7 @@ impl Shape {
             osds += if rack == Rooms::OUTSIDE || bare == Some(at) { 0 } else { 2 };
             Host { id: HostId(at as u16), rack, mon: at < 5, osds: (first..osds).map(OsdId).collect() }
         };
-        let (hosts, case) = (racks.iter().enumerate().map(host).collect(), rng.below(9));
+        let (hosts, case) = (racks.iter().enumerate().map(host).collect(), rng.below(10));
         Shape {
             hosts,
             mons: 5,

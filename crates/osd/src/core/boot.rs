@@ -7,6 +7,9 @@ use cairn_mon_api::{DaemonNews, OsdCommand, Readiness, Reply, Request};
 use cairn_types::{EntityAddr, Epoch, OsdInfo};
 use cairn_wire::ErrorCode;
 
+/// Time between two looks at the probes that a boot waits for.
+const PROBES_AWAITED_MS: u64 = 50;
+
 /// Phase of this incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
@@ -141,8 +144,12 @@ impl Osd {
         self.tick_measures();
         match self.boot.phase {
             Phase::Booting { ask_at, wait_for } if ask_at <= self.now.steady && self.may_boot() => {
-                let ask_at = self.now.steady.plus_ms(self.config.boot_retry_ms);
-                self.boot.phase = Phase::Booting { ask_at, wait_for };
+                let has_probed = self.has_probed_other_room();
+                let retry_ms = if has_probed { self.config.boot_retry_ms } else { PROBES_AWAITED_MS };
+                self.boot.phase = Phase::Booting { ask_at: self.now.steady.plus_ms(retry_ms), wait_for };
+                if !has_probed {
+                    return;
+                }
                 let (now, map) = (self.now.steady, self.maps.current());
                 let is_reached =
                     map.is_none_or(|map| self.reach.is_proved(now, self.boot.cluster, map, &mut self.out));

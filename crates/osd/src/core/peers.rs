@@ -305,6 +305,16 @@ impl Peers {
         }
     }
 
+    /// Connects anew to the OSDs of a machine whose path works again. An earlier attempt waits for TCP's backoff.
+    pub fn redial(&mut self, now: Steady, is_there: impl Fn(OsdId) -> bool) {
+        let waiting = self.peers.iter().filter(|(osd, peer)| peer.sender.conn().is_none() && is_there(**osd));
+        for osd in Vec::from_iter(waiting.map(|(osd, _)| *osd)) {
+            self.attempts.retain(|_, to| *to != osd);
+            self.peers.get_mut(&osd).into_iter().flat_map(|peer| &mut peer.route).for_each(Route::abandon);
+            self.connect_later(osd, now);
+        }
+    }
+
     pub fn on_connected(&mut self, now: Steady, attempt: Attempt, conn: ConnId, out: &mut Vec<Effect>) {
         if let Some(to) = self.end_routed(attempt) {
             return self.route_connected(now, to, conn, out);

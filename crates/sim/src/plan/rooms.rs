@@ -81,6 +81,11 @@ pub(super) fn draw(rng: &mut Rng, shape: &Shape) -> Vec<Planned> {
                 next_ms += cut_ms + story.rng.between(1_000, 4_000);
             }
         }
+        // The power returns before the link.
+        8 => {
+            story.at(at_ms, Step::PowerOff { hosts: story.place(room), down_ms: 8_000 });
+            story.cut_link(at_ms + 1_000, for_ms + 4_000, 0);
+        }
         // The link fails while a room still lacks what it has missed.
         _ => {
             story.at(at_ms, Step::PowerOff { hosts: story.place(room), down_ms: 8_000 });

@@ -121,6 +121,8 @@ impl Paths {
         let (map, up, now) = (state.osd_map(), self.up(state), ms(now));
         let (mut edges, mut given) = self.disputes(state, &up, quorum.leader.as_deref(), now);
         if let Some((stretch, winner)) = rooms {
+            // A new leader may not have heard the winner's machines yet.
+            given.retain(|host| !self.is_sound_in(stretch, winner, host, now));
             let serving = edges.iter().filter(|hosts| hosts.iter().all(|host| up.contains_key(*host)));
             given.extend(serving.filter_map(|hosts| self.losing_end(stretch, winner, *hosts, now)));
             given.extend(self.severed_among(map, &up, now));
@@ -228,6 +230,9 @@ impl Paths {
         // The loser's machines go out instead.
         let loser = room.filter(|_| room == self.winner(state, now)).map(|room| 1 - room);
         let yields = |other: &str| loser.is_some() && stretch.and_then(|it| it.room_of(other)) == loser;
+        let serving = room.map(|room| 1 - room).filter(|other| self.rooms.is_heard(*other));
+        let is_in_other_room =
+            |other: &str| serving.is_some() && stretch.and_then(|it| it.room_of(other)) == serving;
         let (host, up, now) = (self.topology.host(osd), self.up(state), ms(now));
         let is_missed = is_needed && digest.is_none_or(has_inactive_pgs);
         let takes_over = up.len() == 1 && has_newest;
@@ -240,7 +245,7 @@ impl Paths {
             // The map keeps dead OSDs up while too few others are.
             if up.contains_key(other)
                 && !yields(other)
-                && path.alive(now)[end].is_some()
+                && (path.alive(now)[end].is_some() || is_in_other_room(other))
                 && !(carries_data && (is_missed || relieves)
                     || path.spares_links() && is_missed && lacks_replicas(digest))
             {

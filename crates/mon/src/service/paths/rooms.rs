@@ -64,6 +64,10 @@ impl Rooms {
         Some(map.stretch.as_deref()?.rooms.each_ref().map(|room| self.handicap(map, room)))
     }
 
+    pub fn is_heard(&self, room: usize) -> bool {
+        self.is_in_quorum[room]
+    }
+
     pub fn take_over(&mut self, room: usize, now: u64) {
         self.takes_over = Some((room, now + REPORT_LIFETIME_MS));
     }
@@ -143,9 +147,14 @@ impl Paths {
     ) -> Option<&'a str> {
         let end_in = |room| hosts.into_iter().find(|host| stretch.room_of(host) == Some(room));
         let (stays, goes) = (end_in(winner)?, end_in(1 - winner)?);
-        let is_inside = |hosts: &[&str; 2]| hosts.iter().all(|host| stretch.room_of(host) == Some(winner));
+        self.is_sound_in(stretch, winner, stays, now).then_some(goes)
+    }
+
+    /// Whether a machine is in a room, and has no faulty path within it.
+    pub(super) fn is_sound_in(&self, stretch: &Stretch, room: usize, host: &str, now: u64) -> bool {
+        let is_inside = |host: &&str| stretch.room_of(host) == Some(room);
         let mut fresh = self.public().filter(|(_, path)| path.is_fresh(now));
-        (!fresh.any(|(hosts, _)| hosts.contains(&stays) && is_inside(&hosts))).then_some(goes)
+        is_inside(&host) && !fresh.any(|(hosts, _)| hosts.contains(&host) && hosts.iter().all(is_inside))
     }
 
     /// The machines that run, but do not reach the OSDs that serve in the other room.

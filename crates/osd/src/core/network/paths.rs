@@ -26,6 +26,8 @@ const REST_MS: u64 = 2_000;
 const REFUSALS_MAX: u8 = 4;
 /// Reports that a path works again. They may get lost.
 const REPAIR_REPORTS: u8 = 3;
+/// Time for which a probe of the other room counts for a boot.
+const PROOF_MS: u64 = 1_000;
 
 /// The reason to probe a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +50,7 @@ struct Path {
     is_probing: bool,
     next_at: Option<Steady>,
     started_at: Option<Steady>,
+    ended_at: Option<Steady>,
     /// Probes since it last rested.
     probes: u32,
     repair_reports: u8,
@@ -122,6 +125,7 @@ impl Osd {
                 is_probing: false,
                 next_at: None,
                 started_at: None,
+                ended_at: None,
                 probes: 0,
                 repair_reports: 0,
                 is_routine,
@@ -142,6 +146,28 @@ impl Osd {
     pub(in crate::core) fn suspect_all(&mut self, suspicion: Suspicion) {
         let Some(map) = self.maps.current().cloned() else { return };
         map.osds.iter().filter(|(_, info)| info.up).for_each(|(osd, _)| self.suspect(*osd, suspicion));
+    }
+
+    /// Whether the paths to the other room have just been probed, or are known to be faulty. Starts the missing probes.
+    /// An OSD that boots behind a cut link would stop its groups until it is marked down again.
+    pub(in crate::core) fn has_probed_other_room(&mut self) -> bool {
+        let Some(map) = self.maps.current().cloned() else { return true };
+        let stretch = map.stretch.as_deref();
+        let other = stretch.and_then(|it| Some(&it.rooms[1 - it.room_of_osd(self.whoami())?]));
+        let mut has_probed = true;
+        for osds in other.into_iter().flat_map(|room| room.machines.values()) {
+            let Some(&osd) = osds.iter().find(|osd| map.is_up(**osd)) else { continue };
+            let Some(ip) = address(&map.osds[&osd], Network::Public).map(|addr| addr.ip()) else { continue };
+            let now = self.now.steady;
+            let is_known = |path: &Path| {
+                path.verdict.fault().is_some() || path.ended_at.is_some_and(|at| now < at.plus_ms(PROOF_MS))
+            };
+            if !self.paths.paths.get(&ip).is_some_and(is_known) {
+                self.suspect(osd, Suspicion::Failed);
+                has_probed &= !self.paths.paths.contains_key(&ip);
+            }
+        }
+        has_probed
     }
 
     /// Probes the machines of OSDs that went down. The monitors learn the cause even if these cannot report.
@@ -210,9 +236,13 @@ impl Osd {
                 PathProbe::CLEAN
             };
         }
-        let was_clean = path.verdict.is_clean();
+        let (was_clean, was_faulty) = (path.verdict.is_clean(), path.verdict.fault().is_some());
         path.verdict.update(probe);
         let fault = path.verdict.fault();
+        if let Some(map) = self.maps.current().filter(|_| was_faulty && fault.is_none()) {
+            let ip_of = |osd| Some(address(map.osds.get(&osd)?, path.network)?.ip());
+            self.peers.redial(now, |osd| ip_of(osd) == Some(addr.ip()));
+        }
         // A fault is reported only with new evidence, so that one that has just ended takes nobody out.
         if fault.map_or(path.repair_reports > 0, |_| probe != PathProbe::CLEAN) {
             let report = PathReport { reporter, target: path.target, network: path.network, fault };
@@ -224,7 +254,7 @@ impl Osd {
         let interval_ms =
             if path.probes <= QUICK_PROBES || probe == PathProbe::CLEAN { QUICK_MS } else { LASTING_MS };
         path.next_at = path.started_at.filter(|_| goes_on).map(|at| at.plus_ms(interval_ms).max(now));
-        path.is_probing = false;
+        (path.is_probing, path.ended_at) = (false, Some(now));
         if path.network == Network::Cluster {
             // Links stay if the public network is no better. A machine without power then ends them, which is evidence.
             let public =

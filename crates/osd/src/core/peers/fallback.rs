@@ -79,6 +79,11 @@ impl Route {
         cluster.or(take(&mut self.on_public).map(|_| Network::Public))
     }
 
+    /// Forgets the attempts that are under way.
+    pub fn abandon(&mut self) {
+        (self.on_cluster, self.on_public) = (None, None);
+    }
+
     /// An attempt or a connection on `network` got no answer.
     pub fn failed(&mut self, network: Network) {
         self.next = other(network);
