@@ -184,6 +184,10 @@ impl Peers {
         let newest = map.osds.iter().filter_map(|(osd, info)| Some((*osd, (info.cluster?, info.up_from))));
         self.newest = newest.collect();
         self.down = map.osds.iter().filter(|(_, info)| !info.up).map(|(osd, _)| *osd).collect();
+        if wanted.is_some() && self.heartbeat_at.is_none() {
+            // Others have ended their links when this OSD went down, and some will never return the credit.
+            self.receivers.values_mut().filter(|it| it.conn.is_none()).for_each(|it| it.room.revoke());
+        }
         self.heartbeat_at = match &wanted {
             Some(_) => self.heartbeat_at.or(Some(now.plus_ms(self.config.heartbeat_interval_ms))),
             None => None,
@@ -867,7 +871,12 @@ mod tests {
         assert_ne!(peers.promised(), Amount::ZERO);
         peers.on_closed(now, conn, &mut out);
         assert_ne!(peers.promised(), Amount::ZERO, "it comes back with what it has sent already");
+        let mut returned = peers.clone();
         peers.on_map(now, &map, Some(BTreeSet::new()), &mut out);
         assert_eq!(peers.promised(), Amount::ZERO);
+
+        returned.on_map(now, &map, None, &mut out);
+        returned.on_map(now, &map, Some([PEER].into()), &mut out);
+        assert_eq!(returned.promised(), Amount::ZERO, "credit ends when this OSD is marked down");
     }
 }

@@ -149,6 +149,12 @@ impl Promises {
         self.limit.less(self.received)
     }
 
+    /// Ends all announcements, because the sender has forgotten them.
+    pub fn revoke(&mut self) {
+        self.said.clear();
+        self.find_limit();
+    }
+
     fn find_limit(&mut self) {
         self.limit = self.said.iter().fold(Amount::ZERO, |most, (_, limit)| most.max(*limit));
     }
