@@ -271,8 +271,9 @@ impl Node {
         self.leading().or(self.following).map(|ballot| ballot.leader)
     }
 
-    /// Delays each later campaign of this monitor, so that a better placed one leads if it can.
+    /// Delays the campaigns of this monitor, so that a better placed one leads if it can.
     pub fn set_reluctance(&mut self, reluctance: std::time::Duration) {
+        self.election_at += reluctance.saturating_sub(self.reluctance);
         self.reluctance = reluctance;
     }
 

@@ -100,5 +100,5 @@ canaries! {
     holders_not_inherited: "holders-not-inherited", 4;
     map_outlives_lock: "map-outlives-lock", 31;
     flatten_leaves_gaps: "flatten-leaves-gaps", 16;
-    preferred_room_always_wins: "preferred-room-always-wins", 1;
+    preferred_room_always_wins: "preferred-room-always-wins", 12;
 }

@@ -319,7 +319,12 @@ impl Monitor {
     fn dispatch(&mut self, event: Event, out: &mut Vec<Effect>) {
         match event {
             // `handle` checks the timers of calls, leader and log after every event.
-            Event::Tick => self.tell_log(LogEvent::Tick),
+            Event::Tick => {
+                if self.digest.is_none() {
+                    self.place_leader();
+                }
+                self.tell_log(LogEvent::Tick);
+            }
             Event::Peer { from, message } => self.take_peer_message(from, message, out),
             Event::Persisted { batch } => {
                 self.writing.take_if(|writing| *writing <= batch);

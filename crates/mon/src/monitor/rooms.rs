@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// Time by which the monitors of the other room campaign later: more than all ranks of five monitors.
 const RELUCTANCE: Duration = Duration::from_millis(400);
+/// The same for a monitor that has had no statistics since its start, and so cannot tell the better room.
+const UNINFORMED_RELUCTANCE: Duration = Duration::from_millis(1_500);
 /// Time in which a new leader learns of the other room through the witness. That is one election timeout there.
 const AWAIT_MS: u64 = 1_200;
 /// The same for the witness, which hears both rooms by itself.
@@ -52,7 +54,11 @@ impl Monitor {
     /// Lets the better room campaign first, and hands it the lead that a witness or a dark room has. Call it each second.
     pub(super) fn place_leader(&mut self) {
         let side = self.side_of(self.node.id());
-        self.node.set_reluctance(if side == Some(Side::Other) { RELUCTANCE } else { Duration::ZERO });
+        self.node.set_reluctance(match side {
+            Some(_) if self.digest.is_none() => UNINFORMED_RELUCTANCE,
+            Some(Side::Other) => RELUCTANCE,
+            _ => Duration::ZERO,
+        });
         let has_dark_room = self.state.as_ref().is_some_and(|state| state.osd_map().dark_room().is_some());
         if (side == Some(Side::Outside) || side == Some(Side::Other) && has_dark_room)
             && self.now.steady >= self.leads_since.plus_ms(HANDOVER_AFTER_MS)

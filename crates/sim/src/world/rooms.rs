@@ -149,10 +149,11 @@ impl World {
             let host = self.shape.client_host(n);
             let uplink = self.shape.uplink_of(host);
             let has_lost = uplink.is_some_and(|uplink| !uplink.osds.iter().any(|osd| map.is_up(*osd)));
-            if has_lost && !self.reaches_storage(host, &map) {
+            let mut is_back = self.rooms.cut_off_at.get(&n).is_none_or(|at| now > at.plus_ms(RECONNECT_MS));
+            if (has_lost || !is_back) && !self.reaches_storage(host, &map) {
                 self.rooms.cut_off_at.insert(n, now);
+                is_back = false;
             }
-            let is_back = self.rooms.cut_off_at.get(&n).is_none_or(|at| now > at.plus_ms(RECONNECT_MS));
             if let Some(sent) = self.clients[&n].oldest_sent().filter(|sent| is_back && is_late(*sent)) {
                 return Err(format!(
                     "client.{n} has waited since {sent} for {}",
