@@ -52,7 +52,7 @@ enum Command {
     /// Create a cluster of several machines, and manage them
     #[command(subcommand)]
     Node(cmd::node::Command),
-    /// Shut down the whole cluster
+    /// Shut down the whole cluster, or stretch it over two rooms
     #[command(subcommand)]
     Cluster(cmd::cluster::Command),
     /// List and change the settings of the cluster

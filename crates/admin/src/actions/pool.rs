@@ -64,7 +64,8 @@ impl Action for Create {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Create { size, pg_num, .. } = *self;
-        let replicas = size.unwrap_or(default_size(&admin.mon().osd_map().await?));
+        let map = admin.mon().osd_map().await?;
+        let replicas = size.unwrap_or(default_size(&map));
         let min_size = Some(self.min_size.unwrap_or(usual_min_size(replicas)));
         let (name, application) = (self.name.clone(), self.application.clone());
         let rule = if self.placement.is_given() {
@@ -83,6 +84,9 @@ impl Action for Create {
             text += " It serves also with a single copy: what is written then is lost if that disk fails.";
         } else if min_size == Some(replicas) {
             text += " Its I/O waits while a replica is down, also during a reboot.";
+        }
+        if map.stretch.is_some() && replicas != default_size(&map) {
+            text += &warn(admin, "it does not survive the loss of a room: that needs the default size, 4");
         }
         if self.placement.failure_domain.as_deref() == Some("osd") && size != Some(1) {
             text += &warn(admin, &shared_domain(&self.name, "host"));

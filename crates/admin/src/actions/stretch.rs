@@ -7,6 +7,8 @@ use cairn_mon_api::{CrushChange, CrushEdit, NodeCommand, NodeInfo, NodeMap, OsdC
 use cairn_mon_client::MonClient;
 use cairn_types::{HostName, OsdMap};
 
+const STATISTICS_WAIT: Duration = Duration::from_secs(10);
+
 /// Stretch the cluster over two rooms, so that it survives the loss of either
 ///
 /// Every pool gets two replicas in each room, and the monitors move so that the witness decides between them. Data and VMs
@@ -78,12 +80,14 @@ fn check_machines(StretchSpec { rooms, witness }: &StretchSpec, nodes: &NodeMap)
 /// What the rooms cost beyond the data that moves.
 fn costs(map: &OsdMap, nodes: &NodeMap) -> Vec<String> {
     let size = cairn_types::Stretch::SIZE;
-    let grown = map.pools.values().filter(|pool| pool.size < size).map(|pool| {
-        let more = 100 * u32::from(size - pool.size) / u32::from(pool.size);
-        format!(
-            "Pool '{}' gets {size} replicas instead of {}, which take {more} % more space.",
-            pool.name, pool.size
-        )
+    let resized = map.pools.values().filter(|pool| pool.size != size).map(|pool| {
+        let change = format!("Pool '{}' gets {size} replicas instead of {}", pool.name, pool.size);
+        match size.checked_sub(pool.size) {
+            Some(more) => {
+                format!("{change}, which take {} % more space.", 100 * u32::from(more) / u32::from(pool.size))
+            }
+            None => change + ".",
+        }
     });
     let keys = match nodes.keys.policy.protection {
         Protection::Machines(_) => {
@@ -94,7 +98,7 @@ fn costs(map: &OsdMap, nodes: &NodeMap) -> Vec<String> {
             "A stolen room can be read: `cairn encryption protect` prevents that."
         }
     };
-    grown.chain(["Each write waits for the other room.", keys].map(str::to_owned)).collect()
+    resized.chain(["Each write waits for the other room.", keys].map(str::to_owned)).collect()
 }
 
 /// The machine gets a monitor, and no VMs.
@@ -110,6 +114,17 @@ async fn make_witness(admin: &Admin, name: &HostName, node: NodeInfo) -> anyhow:
             labels: Some(labels),
         };
         admin.change(Request::Node(put)).await?;
+    }
+    Ok(())
+}
+
+/// Until the statistics are of the new map, health would still find all replicas complete.
+async fn await_statistics(admin: &Admin) -> anyhow::Result<()> {
+    let (epoch, begun) = (admin.mon().osd_map().await?.epoch, Instant::now());
+    while begun.elapsed() < STATISTICS_WAIT
+        && admin.mon().digest().await?.is_some_and(|digest| digest.osdmap_epoch < epoch)
+    {
+        sleep(STATISTICS_WAIT / 50).await;
     }
     Ok(())
 }
@@ -141,10 +156,13 @@ impl Action for Stretch {
         let Some((StretchSpec { rooms: [(first, _), (second, _)], .. }, witness)) =
             spec.zip(self.witness.as_ref())
         else {
-            return done(edited.text("The cluster has no rooms. Its witness keeps its monitor."), edited);
+            let outcome =
+                "The cluster has no rooms, and their pools get 3 replicas. Its witness keeps its monitor.";
+            return done(edited.text(outcome), edited);
         };
         if edited.applied {
             make_witness(admin, witness, nodes.nodes[witness].clone()).await?;
+            await_statistics(admin).await?;
         }
         edited.forecast.notes = costs(&map, &nodes);
         let outcome = edited.text(&format!(

@@ -104,6 +104,7 @@ fn a_code_survives_a_room_or_is_refused() {
 #[test]
 fn a_new_machine_gets_data_only_in_a_room() {
     let mut cluster = stretched();
+    cluster.says(create(7, "w"), "w is the witness, and takes no OSD");
     cluster.ok(create(7, "b4"));
     cluster.ok(boot(7, 1));
     let room_of_new = |cluster: &Cluster| cluster.map().stretch.as_ref().unwrap().room_of_osd(OsdId(7));

@@ -107,6 +107,7 @@ fn create(
     weight: Weight,
     location: &Location,
 ) -> Result<Reply, Refusal> {
+    super::stretch::check_location(draft.map(), location)?;
     let osds = &draft.next.osd_map.osds;
     if let Some((&osd, _)) = osds.iter().find(|(_, info)| info.uuid == Some(uuid)) {
         return match wanted {

@@ -5,7 +5,7 @@ use super::pool::{DEFAULT_SIZE, usual_min_size};
 use super::racks::{self, RACK};
 use super::{Refusal, edit, rules};
 use cairn_crush::CrushMap;
-use cairn_mon_api::{RuleSpec, StretchSpec};
+use cairn_mon_api::{Location, RuleSpec, StretchSpec};
 use cairn_types::{HostName, OsdId, OsdMap, PoolFlag, PoolId, Room, Stretch};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeSet;
@@ -41,9 +41,29 @@ fn check_names(StretchSpec { rooms, witness }: &StretchSpec) -> Result<(), Refus
     Ok(())
 }
 
+fn witness_has_no_osds(witness: &str) -> Refusal {
+    invalid(format!(
+        "a witness has no OSDs: use another machine than {witness}, or `cairn node rm` it and join it again"
+    ))
+}
+
+/// Refuses a new OSD on the witness.
+pub(super) fn check_location(map: &OsdMap, location: &Location) -> Result<(), Refusal> {
+    let witness = map.stretch.as_deref().map(|stretch| &stretch.witness);
+    match location.iter().find(|(kind, name)| kind == HOST && Some(name) == witness) {
+        Some((_, name)) => {
+            Err(invalid(format!("{name} is the witness, and takes no OSD: use a machine in a room")))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Puts the machines into their rooms, and gives each pool two replicas in each.
 pub(super) fn begin(map: &mut OsdMap, crush: &mut CrushMap, spec: &StretchSpec) -> Result<(), Refusal> {
     check_names(spec)?;
+    if crush.item_by_name(&spec.witness).is_some_and(|host| !crush.devices_below(host).is_empty()) {
+        return Err(witness_has_no_osds(&spec.witness));
+    }
     for (room, machines) in &spec.rooms {
         for machine in machines {
             racks::add_host(crush, machine)?;
@@ -152,7 +172,7 @@ pub(super) fn follow(map: &mut OsdMap, crush: &CrushMap) -> Result<(), Refusal> 
     let host = racks::parent(crush, outside).and_then(|host| crush.item_names.get(&host));
     let [first, second] = stretch.rooms.each_ref().map(|room| &room.name);
     Err(invalid(format!(
-        "{} has {}, and must be in room {first} or {second}; a witness has no OSDs",
+        "{} has {}, and must be in room {first} or {second}",
         host.map_or("a machine", String::as_str),
         OsdId(outside)
     )))

@@ -13,8 +13,8 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     if let Some((dark, lit)) = map.dark_room() {
         return dark_room(view, dark, lit, health);
     }
-    let mut found = in_one_room(view, stretch);
-    found.extend(unstretched_pools(map));
+    let mut found = unstretched_pools(map);
+    found.extend(in_one_room(view, stretch));
     let (mons, members) = (view.state.mon_map(), &view.quorum.members);
     for room in &stretch.rooms {
         let left = members.iter().filter(|name| !room.machines.contains_key(*name)).count();
