@@ -180,7 +180,7 @@ impl Manager {
             let is_avoided = node.is_cut_off(now) && self.has_refuge();
             (can_start && !is_avoided).then(|| heard.capacity.clone())
         };
-        let connected = self.nodes.iter().filter(|(name, _)| !self.storage.severed.contains(*name));
+        let connected = self.nodes.iter().filter(|(name, _)| self.may_reach_storage(name));
         connected.filter_map(|(name, node)| Some((name.clone(), is_up(node)?))).collect()
     }
 

@@ -58,6 +58,12 @@ impl Manager {
         self.members().any(|node| node.reach == Reach::All && has_memory(node))
     }
 
+    /// A machine of a dark room has to prove it, because a new leader may not know yet that it is cut off.
+    pub(super) fn may_reach_storage(&self, name: &HostName) -> bool {
+        !self.storage.severed.contains(name)
+            && (!self.storage.dark.contains(name) || self.nodes[name].reach == Reach::All)
+    }
+
     /// Decides whether machines probe the OSDs, and whose lease is withheld.
     pub(super) fn judge_storage(&mut self, state: &State, now: Steady) {
         let judge = |node: &Node| match self.recent(node, now).and_then(|heard| heard.unreachable.as_ref()) {
@@ -77,7 +83,8 @@ impl Manager {
             let mut guests = self.recent(node, now).into_iter().flat_map(|heard| heard.guests.keys());
             matches!(node.reach, Reach::Partial(_) | Reach::Evicted) || guests.any(|guest| node.waits(*guest))
         };
-        self.wants_probes = !Canary::StorageIgnored.is_on() && self.members().any(is_in_doubt);
+        let has_doubt = !self.storage.dark.is_empty() || self.members().any(is_in_doubt);
+        self.wants_probes = has_doubt && !Canary::StorageIgnored.is_on();
 
         let cut_off = self.nodes.iter().filter(|(_, node)| node.is_cut_off(now));
         let verdicts: Vec<_> =
