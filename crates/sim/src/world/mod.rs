@@ -146,6 +146,9 @@ enum Ev {
         conn: ConnKey,
     },
     /// The opener's connection attempt times out.
+    RetransmitSyn {
+        conn: ConnKey,
+    },
     ConnectTimeout {
         conn: ConnKey,
     },
@@ -277,9 +280,10 @@ impl Ev {
                 Some(Proc::Mon(*mon))
             }
             Ev::Syn { conn } => conns.process(*conn, 1),
-            Ev::SynAck { conn } | Ev::Refused { conn } | Ev::ConnectTimeout { conn } => {
-                conns.process(*conn, 0)
-            }
+            Ev::SynAck { conn }
+            | Ev::Refused { conn }
+            | Ev::RetransmitSyn { conn }
+            | Ev::ConnectTimeout { conn } => conns.process(*conn, 0),
             Ev::Packet { conn, end, .. } | Ev::Dropped { conn, end, .. } => conns.process(*conn, *end),
             Ev::Probed { who, .. }
             | Ev::SessionTick { who, .. }
@@ -479,6 +483,7 @@ impl World {
             Ev::Syn { conn } => self.syn(conn),
             Ev::SynAck { conn } => self.syn_ack(conn),
             Ev::Refused { conn } => self.connect_failed(conn, true),
+            Ev::RetransmitSyn { conn } => self.retransmit_syn(conn),
             Ev::ConnectTimeout { conn } => self.connect_failed(conn, false),
             Ev::Packet { conn, end, packet } => self.packet(conn, end, packet),
             Ev::Silence { conn, since } => self.silence(conn, since),

@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Timeout of a connection attempt, as in the real transport.
 const CONNECT_TIMEOUT_MS: u64 = 5_000;
+/// Times at which Linux repeats an unanswered SYN. Only the clients of two rooms do so here, whose waits have a limit of
+/// seconds. All others must cope with an attempt that hangs until its timeout.
+const SYN_RETRANSMITS_MS: [u64; 2] = [1_000, 3_000];
 /// Time after which the system of a process gives up a connection whose other end acknowledges nothing, as in the real
 /// transport: a second after the next keep-alive.
 const UNANSWERED_MS: u64 = 1_500;
@@ -128,6 +131,11 @@ impl World {
         };
         self.conns.all.insert(key, conn);
         self.line.after_us(CONNECT_TIMEOUT_MS * 1_000, Ev::ConnectTimeout { conn: key });
+        if self.shape.rooms.is_some() && matches!(purpose, Purpose::Objects(_)) {
+            for ms in SYN_RETRANSMITS_MS {
+                self.line.after_us(ms * 1_000, Ev::RetransmitSyn { conn: key });
+            }
+        }
         let mut late_ms = 0;
         for _ in 0..HANDSHAKE_ROUNDS {
             let Transit::Late(ms) = self.half_broken.retransmit(self.host_of(from), self.host_of(to)) else {
@@ -153,6 +161,17 @@ impl World {
         match self.network.stream(now.plus_ms(late_ms), from, to, stream(key, end, lane)) {
             Fate::Arrives(times) => times.first().copied(),
             Fate::Held | Fate::Lost => None,
+        }
+    }
+
+    pub(super) fn retransmit_syn(&mut self, key: ConnKey) {
+        let Some(conn) = self.conns.all.get(&key).filter(|conn| conn.ends[0].open && !conn.stands) else {
+            return;
+        };
+        let (end, event) =
+            if conn.accepted { (1, Ev::SynAck { conn: key }) } else { (0, Ev::Syn { conn: key }) };
+        if let Some(at) = self.passage(key, end, Lane::Control) {
+            self.line.at(at, event);
         }
     }
 
