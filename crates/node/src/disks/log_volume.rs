@@ -119,8 +119,9 @@ impl Volume {
     /// Removes the volumes on a flash disk whose creation was interrupted. None may be in progress.
     ///
     /// # Errors
-    /// If one cannot be removed.
+    /// If one cannot be removed, or LVM is missing. That shows here before any disk is changed.
     pub fn remove_unfinished(flash: &Path) -> io::Result<()> {
+        run("lvm", &["formats"], &[])?;
         let names =
             logs_on(flash)?.into_iter().flat_map(|table| table.partitions).map(|partition| partition.name);
         names

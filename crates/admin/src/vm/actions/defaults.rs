@@ -82,7 +82,7 @@ pub(crate) async fn check_cpu_flag(admin: &Admin, flag: &str) -> anyhow::Result<
         return Ok(());
     }
     Err(invalid(format!(
-        "no machine offers the CPU flag '{}': use QEMU's name, as `qemu-system-x86_64 -cpu help` lists it",
+        "no machine offers the CPU flag '{}', so no VM has it; if it is misspelt, see `qemu-system-x86_64 -cpu help`",
         flag.escape_debug()
     )))
 }
