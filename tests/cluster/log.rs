@@ -41,10 +41,7 @@ fn a_lost_quorum_and_a_hung_osd_are_explained() {
         let status = cluster.run(&["status"]);
         let said = String::from_utf8(status.stderr).unwrap();
         assert_eq!(status.status.code(), Some(1), "{said}");
-        assert!(
-            said.contains("is a majority of them running") || said.contains("no monitor answers"),
-            "{said}"
-        );
+        assert!(said.contains("is a majority of them running"), "{said}");
         mons.iter().for_each(|mon| drop(cluster.ok(&["dev", "resume", mon])));
         soon("the log has the gap", || cluster.run(&["status"]).status.success() && gaps() > round);
     }

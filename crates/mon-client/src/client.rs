@@ -10,6 +10,7 @@ use cairn_mon_api::{
 };
 use cairn_net::{ConnectError, Connection, Delivery, Endpoint, Expect, Receive, own_addresses, random_u64};
 use cairn_types::EntityKind;
+use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{Frame, GoodbyeReason, Kind, Lane, LaneSet, Message, MessageError};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -229,6 +230,9 @@ impl Driver {
                             Event::Connected(attempt)
                         }
                         Err(error) if error.is_refusal() => Event::TurnedAway(attempt, error.to_string()),
+                        Err(ConnectError::Denied { refusal, .. }) if refusal.code == RefusalCode::BUSY => {
+                            Event::Busy(attempt, refusal.text)
+                        }
                         Err(error) => Event::Lost(attempt, error.to_string()),
                     }
                 }

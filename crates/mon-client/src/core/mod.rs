@@ -65,6 +65,8 @@ pub enum Event {
     Lost(Attempt, String),
     /// The connection attempt failed because the two sides reject each other. Waiting will not help.
     TurnedAway(Attempt, String),
+    /// The monitor runs, but takes no callers, as it does without a leader.
+    Busy(Attempt, String),
     /// An answer arrived.
     Answer(Attempt, MonAnswer),
     /// New maps or settings arrived.
@@ -259,6 +261,12 @@ impl Session {
             }
             Event::Lost(attempt, why) => {
                 if self.is_connecting(attempt) || self.is_up(attempt) {
+                    self.failed(Failure::Gone(why), out);
+                }
+            }
+            Event::Busy(attempt, why) => {
+                if self.is_connecting(attempt) {
+                    self.left_silent_at = Some(self.now);
                     self.failed(Failure::Gone(why), out);
                 }
             }
