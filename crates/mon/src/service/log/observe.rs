@@ -28,6 +28,17 @@ pub(super) struct Logged {
     damaged: BTreeMap<OsdId, u64>,
 }
 
+/// Whether health may leave a check out only because it names the cause instead.
+fn is_covered(code: HealthCode, health: &Health) -> bool {
+    use HealthCode::{MonDown, NetworkFault, NodeDown, OsdDown, OsdHostDown, RoomDark, RoomRedundancy};
+    let has = |cause| health.checks.contains_key(&cause);
+    match code {
+        MonDown | OsdDown | OsdHostDown => has(NodeDown) || has(NetworkFault),
+        RoomRedundancy => has(RoomDark),
+        _ => false,
+    }
+}
+
 impl Logged {
     /// Returns the entries that bring the log up to date.
     pub fn follow(&mut self, seen: &Observation) -> Vec<Entry> {
@@ -49,7 +60,11 @@ impl Logged {
             let needs_mgr = |code: HealthCode| {
                 ["PG_", "OBJECT_", "SHARDS_"].iter().any(|it| code.as_str().starts_with(it))
             };
-            let is_known = |code| seen.is_settled && (seen.damaged.is_some() || !needs_mgr(code));
+            let is_known = |code| {
+                seen.is_settled
+                    && (seen.damaged.is_some() || !needs_mgr(code))
+                    && !is_covered(code, &seen.health)
+            };
             entries.extend(self.health.follow(&seen.health, is_known));
         }
         for (osd, count) in seen.damaged.iter().flatten() {
