@@ -407,5 +407,6 @@ fn twenty_repairs_of_the_link_take_no_serving_osd_down() {
         assert_eq!(rooms.ups(A), ups, "in round {round}");
     }
     report_time("longest wait during twenty repairs of the link", longest);
+    eprintln!("{}", rooms.room(A)[0].ok(&["osd", "slow-ops"]));
     load.stop().blocks.verify(&served.socket);
 }

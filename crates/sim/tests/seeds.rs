@@ -140,7 +140,7 @@ once_failed! {
     seeds_of_late_witnesses_that_once_failed_hold: Partial, [1_810_003_642, 1_810_004_732];
     wide_partial_seeds_that_once_failed_hold: PartialWide, [1_547_744_437];
     full_seeds_that_once_failed_hold: Full, [1_920_000_003, 1_940_000_479];
-    the_seed_of_a_vm_in_a_dark_room_holds: Rooms, [1_000_010_990];
+    seeds_of_vms_in_a_dark_room_that_once_failed_hold: Rooms, [1_000_010_990, 1_000_030_539];
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307, 553_012_764];
     seeds_of_monitors_that_once_failed_hold: Monitors, [329, 563];

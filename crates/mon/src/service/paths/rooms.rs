@@ -21,7 +21,9 @@ pub(super) struct Rooms {
     clean_at: Epoch,
     /// Whether the leader hears a monitor on a machine with OSDs that are up.
     is_in_quorum: [bool; 2],
-    /// Until when such a monitor may be running, although the leader does not hear it.
+    /// Whether the leader is in the other room, and hears no monitor of this one.
+    is_beyond_link: [bool; 2],
+    /// Until when a monitor beside OSDs that are up may be running, although the leader does not hear it.
     present_until: [u64; 2],
     /// A room that is down and alone has the newest writes, and until when that counts.
     takes_over: Option<(usize, u64)>,
@@ -88,6 +90,10 @@ impl Paths {
         let Some(stretch) = map.stretch.as_deref() else { return };
         let is_heard = |room| quorum.members.iter().any(|name| has_osd_up(map, room, name));
         self.rooms.is_in_quorum = stretch.rooms.each_ref().map(is_heard);
+        let own = quorum.leader.as_deref().and_then(|leader| stretch.room_of(leader));
+        self.rooms.is_beyond_link = [0, 1].map(|room| {
+            own == Some(1 - room) && !quorum.members.iter().any(|name| stretch.room_of(name) == Some(room))
+        });
     }
 
     /// Notes that a monitor runs which the leader may not hear.
@@ -159,10 +165,15 @@ impl Paths {
 
     /// The machines that run, but do not reach the OSDs that serve in the other room.
     pub fn severed<'a>(&self, state: &'a ClusterState, now: Steady) -> BTreeSet<&'a str> {
-        if state.osd_map().stretch.is_none() || self.paths.is_empty() {
-            return BTreeSet::new();
+        let map = state.osd_map();
+        let Some(stretch) = map.stretch.as_deref() else { return BTreeSet::new() };
+        // The reports of a dark room take seconds to reach a new leader, which would renew its leases meanwhile.
+        let mut rooms = stretch.rooms.iter().zip(self.rooms.is_beyond_link);
+        match rooms.find(|(room, is_beyond)| *is_beyond && room.is_dark(map) && map.dark_room().is_some()) {
+            Some((room, _)) => room.machines.keys().map(String::as_str).collect(),
+            None if self.paths.is_empty() => BTreeSet::new(),
+            None => self.severed_among(map, &self.up(state), ms(now)),
         }
-        self.severed_among(state.osd_map(), &self.up(state), ms(now))
     }
 
     pub(super) fn severed_among<'a>(&self, map: &'a OsdMap, up: &Up, now: u64) -> BTreeSet<&'a str> {
