@@ -38,7 +38,7 @@ macro_rules! canaries {
 }
 
 canaries! {
-    acknowledge_before_persisting: "acknowledge-before-persisting", 607;
+    acknowledge_before_persisting: "acknowledge-before-persisting", 609;
     one_replica_not_durable: "one-replica-not-durable", 7;
     forget_up_thru: "forget-up-thru", 30;
     activate_without_up_thru: "activate-without-up-thru", 2;
@@ -83,22 +83,22 @@ canaries! {
     blind_monitors: "blind-monitors", 6;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
-    overlapping_read_passes: "overlapping-read-passes", 25;
-    commit_after_k_shards: "commit-after-k-shards", 8;
-    drop_before_commit: "drop-before-commit", 19;
+    overlapping_read_passes: "overlapping-read-passes", 27;
+    commit_after_k_shards: "commit-after-k-shards", 9;
+    drop_before_commit: "drop-before-commit", 22;
     drop_what_a_clone_names: "drop-what-a-clone-names", 9;
-    punch_rewritten_block: "punch-rewritten-block", 5;
-    number_without_epoch: "number-without-epoch", 11;
+    punch_rewritten_block: "punch-rewritten-block", 6;
+    number_without_epoch: "number-without-epoch", 17;
     dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
-    no_sweep: "no-sweep", 348;
+    no_sweep: "no-sweep", 415;
     skip_position: "skip-position", 5;
-    commit_after_rollback: "commit-after-rollback", 8;
+    commit_after_rollback: "commit-after-rollback", 13;
     discard_keeps_bit: "discard-keeps-bit", 5;
-    patch_in_place: "patch-in-place", 19;
+    patch_in_place: "patch-in-place", 24;
     holders_not_inherited: "holders-not-inherited", 4;
     map_outlives_lock: "map-outlives-lock", 31;
-    flatten_leaves_gaps: "flatten-leaves-gaps", 16;
+    flatten_leaves_gaps: "flatten-leaves-gaps", 180;
     preferred_room_always_wins: "preferred-room-always-wins", 12;
 }
