@@ -67,7 +67,7 @@ canaries! {
     child_starts_empty: "child-starts-empty", 1;
     stray_does_not_split: "stray-does-not-split", 1;
     parent_keeps_objects: "parent-keeps-objects", 1;
-    child_lacks_past: "child-lacks-past", 626;
+    child_lacks_past: "child-lacks-past", 1758;
     child_lacks_leases: "child-lacks-leases", 582;
     child_lacks_missing: "child-lacks-missing", 74;
     child_lacks_requests: "child-lacks-requests", 39;
