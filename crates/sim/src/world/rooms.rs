@@ -14,9 +14,7 @@ pub(super) const TICK_MS: u64 = 50;
 /// Time after the beginning of a fault from which on I/O is served, and VMs run.
 const IO_RESUMES_MS: u64 = 5_000;
 const VMS_RESUME_MS: u64 = 10_000;
-/// Longest time from the return of a majority of the monitors to a leader. A monitor that starts votes only after a lease.
-const ELECTION_MS: u64 = 2_000;
-/// Longest pause once I/O has resumed. PGs peer when a room returns.
+/// Longest pause after that. PGs peer when a room returns.
 const PAUSE_MAX_MS: u64 = 1_000;
 /// An OSD that starts does not know which read leases it has granted, so its PGs also wait for one of those.
 const LEASE_MS: u64 = 1_000;
@@ -28,8 +26,6 @@ const RECONNECT_MS: u64 = 8_000;
 pub(super) struct RoomWatch {
     /// When a fault last began, or the quorum was last missing. `None` before the first fault.
     disturbed_at: Option<Instant>,
-    /// When a majority of the monitors was last missing, unless they have had a leader since.
-    quorum_lost_at: Option<Instant>,
     /// Whether anything but the link and the witness has failed.
     has_lost_more: bool,
     served_at: BTreeMap<PgId, Instant>,
@@ -119,11 +115,6 @@ impl World {
     fn check_rooms(&mut self) -> Result<(), String> {
         let now = self.now();
         if !self.has_quorum() {
-            self.rooms.quorum_lost_at = Some(now);
-        } else if self.leading_mon().is_some() {
-            self.rooms.quorum_lost_at = None;
-        }
-        if self.rooms.quorum_lost_at.is_some_and(|at| now <= at.plus_ms(ELECTION_MS)) {
             self.rooms.disturbed_at = Some(now);
         }
         let Some(since) = self.rooms.disturbed_at.filter(|_| !self.calm) else { return Ok(()) };
