@@ -145,10 +145,11 @@ enum Ev {
     Refused {
         conn: ConnKey,
     },
-    /// The opener's connection attempt times out.
+    /// The opener repeats an unanswered SYN.
     RetransmitSyn {
         conn: ConnKey,
     },
+    /// The opener's connection attempt times out.
     ConnectTimeout {
         conn: ConnKey,
     },
