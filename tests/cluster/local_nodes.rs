@@ -43,10 +43,13 @@ fn a_vm_fails_over_moves_and_returns_on_one_machine() {
 
     cluster.ok(&["dev", "start", &first]);
     cluster.wait_for("all is well", SOON, |status| status["health"]["status"] == "HEALTH_OK");
-    let second = node().unwrap();
+    let (second, lines) = (node().unwrap(), console());
+    next(&lines, "synced");
     cluster.ok(&["vm", "migrate", "web"]);
     assert_ne!(node().unwrap(), second);
     let written = next(&console(), "synced");
+    // The console from before the migration follows the guest.
+    while next(&lines, "synced") <= written {}
 
     // SIGHUP ends only the agent, and the next one takes the VM over.
     let third = node().unwrap();

@@ -41,7 +41,8 @@ const OUTAGE_S: u64 = 20;
 /// Returns what the guest says next after `what`.
 #[track_caller]
 fn says(lines: &Receiver<String>, what: &str) -> String {
-    let until = Instant::now() + SOON;
+    // Beside other clusters, an emulated guest boots for two minutes.
+    let until = Instant::now() + 3 * SOON;
     loop {
         let line = lines.recv_timeout(until.saturating_duration_since(Instant::now())).unwrap();
         if let Some(rest) = line.strip_prefix(&format!("guest: {what} ")) {
