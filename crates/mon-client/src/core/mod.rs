@@ -153,6 +153,11 @@ pub struct Session {
     next: usize,
     /// The address tried last.
     tried: Option<SocketAddrs>,
+    tried_at: Steady,
+    /// A monitor that has turned the session away at once. It is within reach, and may have a quorum by now.
+    within_reach: Option<SocketAddrs>,
+    /// Whether the present attempt goes to that monitor, out of turn.
+    is_out_of_turn: bool,
     link: Link,
     attempts: u64,
     /// Number of consecutive failed attempts.
@@ -182,6 +187,12 @@ impl Core for Session {
             out.push(Effect::Disconnect(attempt));
             let why = format!("no connection within {} ms", self.patience().as_millis());
             self.failed(Failure::Gone(why), out);
+            // Otherwise the session would wait for each monitor of a dark room, one after the other.
+            if let Some(addr) = self.within_reach.take().filter(|_| self.monitors.len() >= HASTY_MONITORS_MIN)
+            {
+                self.is_out_of_turn = true;
+                self.connect_to(addr, out);
+            }
         }
         if let Link::Up { attempt, return_at } = self.link {
             if self.calls.out_of_patience(attempt, now) {
@@ -228,6 +239,9 @@ impl Session {
             monitors,
             next,
             tried: None,
+            tried_at: now,
+            within_reach: None,
+            is_out_of_turn: false,
             link: Link::Pausing { until: now },
             attempts: 0,
             vain: 0,
@@ -392,7 +406,12 @@ impl Session {
         }
         let Some(&addr) = candidates.get(self.next).or(candidates.first()) else { return };
         self.next = (candidates.iter().position(|at| *at == addr).unwrap_or(0) + 1) % candidates.len();
-        (self.tried, self.attempts) = (Some(addr), self.attempts + 1);
+        self.is_out_of_turn = false;
+        self.connect_to(addr, out);
+    }
+
+    fn connect_to(&mut self, addr: SocketAddrs, out: &mut Vec<Effect>) {
+        (self.tried, self.tried_at, self.attempts) = (Some(addr), self.now, self.attempts + 1);
         let attempt = Attempt(self.attempts);
         self.link = Link::Connecting { attempt, deadline: self.now + self.patience() };
         out.push(Effect::Connect(attempt, addr));
@@ -403,6 +422,13 @@ impl Session {
     fn failed(&mut self, why: Failure, out: &mut Vec<Effect>) {
         self.last_failure = Some(why);
         self.calls.disconnected();
+        if self.now < self.tried_at + HASTY_PATIENCE {
+            self.within_reach = self.tried;
+        }
+        if std::mem::take(&mut self.is_out_of_turn) && self.vain > 0 {
+            self.link = Link::Pausing { until: self.now };
+            return;
+        }
         self.vain += 1;
         let round = self.candidates().len().max(1);
         let pause = match self.vain {

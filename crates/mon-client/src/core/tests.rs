@@ -371,3 +371,22 @@ fn a_session_moves_to_a_monitor_that_comes_to_its_machine() {
     let out = bench.event(Event::Publication(first, Publication::MonMap(mon_map(1))));
     assert_eq!((out.disconnect, out.connect.map(|(_, at)| at)), (Some(first), Some(addr(2))));
 }
+
+#[test]
+fn a_monitor_within_reach_is_tried_again_after_each_silent_one() {
+    let mut bench = Bench::new(5);
+    let (mut next, mut tried) = (bench.event(Event::Tick), Vec::new());
+    while tried.len() < 10 {
+        let Some((attempt, at)) = next.connect else {
+            next = bench.after(PAUSE_MAX, Event::Tick);
+            continue;
+        };
+        tried.push(at);
+        next = if at == addr(1) {
+            bench.event(Event::Busy(attempt, "no quorum".to_owned()))
+        } else {
+            bench.after(CONNECT_PATIENCE, Event::Tick)
+        };
+    }
+    assert_eq!(tried, [1, 2, 1, 3, 1, 4, 1, 5, 1, 1].map(addr));
+}

@@ -11,7 +11,7 @@ use crate::service::{ClusterState, Refusal};
 use cairn_core::Steady;
 use cairn_mon_api::LeaderCommand;
 use cairn_mon_api::timing::HEARTBEAT_GRACE_MS;
-use cairn_types::{Digest, Network, OsdFlag, OsdId, PathFault, PathProbe, PgState};
+use cairn_types::{Digest, Network, OsdFlag, OsdId, PathFault, PathProbe, PgState, Stretch};
 use cairn_wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,6 +71,7 @@ impl Paths {
         state: &ClusterState,
         up: &Up,
         leader: Option<&str>,
+        rooms: Option<(&Stretch, usize)>,
         now: u64,
     ) -> (Vec<[&str; 2]>, BTreeSet<&str>) {
         let grace_ms: u64 = state.config().of_monitors("osd_heartbeat_grace_ms");
@@ -92,10 +93,14 @@ impl Paths {
                 _ => confirm_ms,
             };
             let unheard = usize::from(path.alive(now)[0].is_some());
+            // The losing room's machine goes out whether it is alive or not, so nothing is gained by waiting for it.
+            let loser = rooms.and_then(|(stretch, winner)| self.losing_end(stretch, winner, hosts, now));
+            let loses = loser == Some(hosts[unheard]) && path.accuses[1 - unheard];
+            let silent_ms = confirm_ms + if loses { 0 } else { SILENT_EXTRA_MS };
             match path.mutual_ms(now) {
                 Some(for_ms) => mutual.extend((for_ms >= confirm_ms).then_some(hosts)),
                 // A machine that reaches nobody must not take the others out. With two, the witness decides.
-                None if path.reported_at - path.since >= confirm_ms + SILENT_EXTRA_MS
+                None if path.reported_at - path.since >= silent_ms
                     && up.contains_key(hosts[unheard])
                     && (reaches_another(hosts[1 - unheard])
                         || up.len() == 2 && path.faulty_end(now) == Some(unheard)) =>
@@ -119,7 +124,7 @@ impl Paths {
     ) -> Vec<LeaderCommand> {
         let rooms = state.osd_map().stretch.as_deref().zip(self.winner(state, now));
         let (map, up, now) = (state.osd_map(), self.up(state), ms(now));
-        let (mut edges, mut given) = self.disputes(state, &up, quorum.leader.as_deref(), now);
+        let (mut edges, mut given) = self.disputes(state, &up, quorum.leader.as_deref(), rooms, now);
         if let Some((stretch, winner)) = rooms {
             // A new leader may not have heard the winner's machines yet.
             given.retain(|host| !self.is_sound_in(stretch, winner, host, now));
