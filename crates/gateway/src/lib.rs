@@ -16,6 +16,7 @@ mod gated;
 mod guest;
 mod image;
 pub mod nbd;
+mod outbox;
 pub mod vhost;
 
 pub use block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};

@@ -6,11 +6,11 @@
 
 use super::listen::Admission;
 use super::negotiate::{self, Chosen, ExportInfo, Negotiation, Progress, TlsMode};
-use super::outbox::{Outbox, SLICES_MAX};
 use super::proto::*;
 use super::server::Export;
 use super::transmit::{self, Answer, Command, Failure, Request, Session, put_answer};
 use crate::block::{BlockDevice, IoError};
+use crate::outbox::{Outbox, SLICES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
 use cairn_net::pki::{self, TlsAcceptError};
 use cairn_net::polling::{self, Medium};

@@ -8,7 +8,6 @@
 mod connection;
 mod listen;
 pub mod negotiate;
-mod outbox;
 pub mod proto;
 pub mod server;
 pub mod transmit;

@@ -1,8 +1,8 @@
 //! The transmission phase without I/O: decodes and checks requests, and encodes replies.
 
-use super::outbox::Outbox;
 use super::proto::*;
 use crate::block::{Extent, IoError, Segment, Zeroing};
+use crate::outbox::Outbox;
 use bytes::{Buf, BufMut, Bytes};
 
 /// Header of a request. After `WRITE`, `len_bytes` bytes of data follow.
