@@ -141,7 +141,7 @@ once_failed! {
     wide_partial_seeds_that_once_failed_hold: PartialWide, [1_547_744_437];
     full_seeds_that_once_failed_hold: Full, [1_920_000_003, 1_940_000_479];
     seeds_of_vms_in_a_dark_room_that_once_failed_hold: Rooms, [1_000_010_990, 1_000_030_539];
-    seeds_of_a_returning_witness_that_once_failed_hold: Rooms, [1_000_050_179];
+    seeds_of_a_returning_witness_that_once_failed_hold: Rooms, [1_000_050_179, 1_000_070_617];
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307, 553_012_764];
     seeds_of_monitors_that_once_failed_hold: Monitors, [329, 563];

@@ -17,7 +17,7 @@ const PRESENT_MS: u64 = 1_500;
 /// What a monitor knows of the rooms beyond the state. Arrays have the order of [`Stretch::rooms`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rooms {
-    /// The newest epoch in which all PGs were seen clean.
+    /// The newest epoch in or after which each PG is known to have been clean.
     clean_at: Epoch,
     /// Whether the leader hears a monitor on a machine with OSDs that are up.
     is_in_quorum: [bool; 2],
@@ -79,9 +79,11 @@ impl Paths {
     /// Notes whether the statistics show that all replicas are complete.
     pub fn note_digest(&mut self, state: &ClusterState, digest: &Digest) {
         let wanted: u64 = state.osd_map().pools.values().map(|pool| u64::from(pool.pg_num)).sum();
-        if digest.pgs_where(|state| state.has(PgState::CLEAN) && !state.has(PgState::STALE)) == wanted {
-            self.rooms.clean_at = self.rooms.clean_at.max(digest.osdmap_epoch);
-        }
+        let is_clean =
+            digest.pgs_where(|state| state.has(PgState::CLEAN) && !state.has(PgState::STALE)) == wanted;
+        // A monitor that starts during a fault would otherwise rank the rooms by their first boots.
+        let clean_at = if is_clean { Some(digest.osdmap_epoch) } else { digest.last_epoch_clean_min };
+        self.rooms.clean_at = self.rooms.clean_at.max(clean_at.unwrap_or_default());
     }
 
     /// Notes the monitors that the leader hears.
