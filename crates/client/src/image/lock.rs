@@ -235,6 +235,14 @@ impl ImageLock {
         }
     }
 
+    /// Fails unless the cluster says that this client holds the lock.
+    pub async fn confirm<I: ObjectIo>(&self, subject: Subject<'_, I>) -> Result<(), ImageError> {
+        let is_own = owner(&subject).await?.0.is_some_and(|owner| owner.client == subject.io.client_id());
+        let lost =
+            self.lost.lock().clone().or((!is_own).then(|| "another client has broken its lock".into()));
+        lost.map_or(Ok(()), |why| Err(ImageError::Lost { name: subject.name.into(), why }))
+    }
+
     /// Marks the image as lost: it can no longer be used.
     pub async fn lose(&self, why: String) {
         *self.lost.lock() = Some(why.clone());

@@ -1,9 +1,9 @@
 //! The keys and values of `rbd image-meta`. Other programs keep limits and keys of encryption there, so each copy of an
 //! image gets them.
 
-use super::call::{entries, run, well_formed};
+use super::call::{entries, run, run_even_full, well_formed};
 use super::names::header_object;
-use super::{Image, ImageError};
+use super::{Image, ImageError, Inner};
 use crate::io::ObjectIo;
 use bytes::Bytes;
 use cairn_wire::ceph::Malformed;
@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 const PREFIX: &str = "metadata_";
 /// Starts of keys that describe this very image, and not its content: cairn's and librbd's own.
 const INTERNAL: [&str; 2] = ["cairn.", ".rbd"];
+const RESERVATIONS: &str = "cairn.scsi_reservations";
 /// Entries that fit into one request, whatever their length.
 const ENTRIES_AT_A_TIME: usize = 8;
 
@@ -80,6 +81,29 @@ pub async fn set_metadata(io: &impl ObjectIo, id: &str, wanted: &Metadata) -> Re
 }
 
 impl<I: ObjectIo> Image<I> {
+    /// Returns what [`Image::set_reservations`] has stored, or nothing.
+    ///
+    /// # Errors
+    /// If the header cannot be read.
+    pub async fn reservations(&self) -> Result<Bytes, ImageError> {
+        let Inner { io, id, header, .. } = &*self.inner;
+        let get = OpKind::OmapGetVals { after: Bytes::new(), prefix: omap_key(RESERVATIONS), max: 1 };
+        let answer = run(io, header, vec![get.into()]).await?;
+        let found = well_formed(entries(&answer, 0), id, "metadata", header)?;
+        Ok(found.first().map(|(_, value)| value.clone()).unwrap_or_default())
+    }
+
+    /// Stores the SCSI reservations, also in a full pool. Copies of the image do not get them.
+    ///
+    /// # Errors
+    /// As for [`Image::write`].
+    pub async fn set_reservations(&self, value: Bytes) -> Result<(), ImageError> {
+        let _held = self.inner.held().await?;
+        let set = OpKind::OmapSet { entries: vec![(omap_key(RESERVATIONS), value)].into() };
+        run_even_full(&self.inner.io, &self.inner.header, vec![OpKind::Stat.into(), set.into()]).await?;
+        Ok(())
+    }
+
     /// Gives this image the metadata of another one.
     ///
     /// # Errors

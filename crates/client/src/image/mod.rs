@@ -538,6 +538,14 @@ impl<I: ObjectIo> Image<I> {
         self.inner.held_for_use().await.map(drop)
     }
 
+    /// Asks the cluster whether this image still has the lock.
+    ///
+    /// # Errors
+    /// [`ImageError::Lost`] if it does not, or if this client is fenced.
+    pub async fn confirm_lock(&self) -> Result<(), ImageError> {
+        self.inner.lock.confirm(self.inner.subject()?).await
+    }
+
     /// Lets this image ask a living RBD client for the lock, which [`LockPolicy::Keep`] otherwise never does. The
     /// writes of that client fail until this image releases the lock, and then go on.
     pub fn allow_takeover(&self) {
