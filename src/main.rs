@@ -73,6 +73,9 @@ enum Command {
     /// Serve unmodified Ceph clients: Proxmox, libvirt, QEMU and Linux
     #[command(subcommand)]
     Ceph(cmd::ceph::Command),
+    /// Serve images by iSCSI: ESXi, Hyper-V, XCP-ng and Linux
+    #[command(subcommand)]
+    Iscsi(cmd::iscsi::Command),
     /// List, show and cancel background tasks
     #[command(subcommand)]
     Task(cmd::task::Command),
@@ -165,6 +168,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Node(command) => cmd::node::run(&context, command),
         Command::Cluster(command) => cmd::cluster::run(&context, command),
         Command::Df => cmd::done(cmd::df::run(&context)),
+        Command::Iscsi(command) => cmd::done(cmd::iscsi::run(&context, command)),
         Command::Ceph(command) => cmd::done(cmd::ceph::run(&context, command)),
         Command::Balancer(command) => cmd::done(cmd::balancer::run(&context, command)),
         Command::Config(command) => cmd::done(cmd::config::run(&context, command)),

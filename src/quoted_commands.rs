@@ -6,7 +6,7 @@ use clap::{Command, CommandFactory};
 use std::path::{Path, PathBuf};
 
 /// Values for placeholders. One of them must be valid in each place.
-const VALUES: [&str; 22] = [
+const VALUES: [&str; 25] = [
     "0",
     "viewer",
     "vms",
@@ -27,6 +27,9 @@ const VALUES: [&str; 22] = [
     "active+clean",
     "session:7",
     "10.0.0.1",
+    "n1=10.0.0.1",
+    "iqn.1998-01.com.vmware:esx1",
+    "linux",
     "cairn-join-1/10.0.0.1:12000/abababababababababababababababababababababababababababababababab/\
      1717171717171717171717171717171717171717171717171717171717171717/9ad2e565",
     "3f2a6c1e8b1d4a579c0e5d2f7b8a9c10",
@@ -138,7 +141,7 @@ fn expand(usage: &str) -> Vec<Vec<String>> {
 
 fn is_hole(word: &str) -> bool {
     let bare = word.trim_matches(['\'', '"']);
-    let is_name = |c: char| c.is_ascii_uppercase() || matches!(c, '_' | '/' | ':' | '.' | '-' | '@');
+    let is_name = |c: char| c.is_ascii_uppercase() || matches!(c, '_' | '/' | ':' | '.' | '-' | '@' | '=');
     bare.contains(['{', '$'])
         || (bare.chars().all(is_name) && bare.contains(|c: char| c.is_ascii_uppercase()))
 }

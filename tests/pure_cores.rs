@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Crates that only compute and decide, without clock, entropy, runtime or I/O.
-const PURE: [&str; 9] = ["types", "core", "crush", "balance", "wire", "mon-api", "paxos", "pg", "ha"];
+const PURE: [&str; 10] =
+    ["types", "core", "crush", "balance", "wire", "mon-api", "paxos", "pg", "ha", "iscsi"];
 
 /// All crates that they may depend on, except for `[dev-dependencies]`. Adding one here is a deliberate
 /// decision.
-const ALLOWED: [&str; 16] = [
+const ALLOWED: [&str; 17] = [
     "cairn-core",
     "cairn-crush",
     "cairn-ha",
@@ -26,6 +27,7 @@ const ALLOWED: [&str; 16] = [
     "crc32fast",
     "data-encoding",
     "ipnet",
+    "md5",
     "time",
     "uuid",
 ];
@@ -89,11 +91,12 @@ fn a_listed_runtime_is_seen() {
 }
 
 /// The folder of each core. `mod.rs` or `lib.rs` there implements the contract.
-const CORES: [&str; 12] = [
+const CORES: [&str; 13] = [
     "crates/client/src/core",
     "crates/ha/src/agent",
     "crates/ha/src/guard",
     "crates/ha/src/manager",
+    "crates/iscsi/src/target",
     "crates/mgr/src/core",
     "crates/mgr/src/core/schedules",
     "crates/mon-client/src/core",
@@ -122,7 +125,8 @@ const FOREIGN: [&str; 13] = [
 ];
 
 /// Sources that cores use, with the same rules.
-const USED_BY_CORES: [&str; 9] = [
+const USED_BY_CORES: [&str; 10] = [
+    "crates/iscsi/src",
     "crates/ceph/src",
     "crates/mon/src/ceph",
     "crates/balance/src",

@@ -23,6 +23,7 @@ pub mod ha;
 pub mod health;
 mod history;
 pub mod image;
+pub mod iscsi;
 pub mod log;
 pub mod metrics;
 pub mod mon;

@@ -38,6 +38,7 @@ mod identities;
 mod images;
 mod incarnations;
 mod interfaces;
+mod iscsi;
 mod joining;
 mod library;
 mod lifecycle;

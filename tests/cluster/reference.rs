@@ -89,6 +89,15 @@ const COMMANDS: &str = "
     object rm second thing
     pool rm second --confirm second
     image create vms/disk --size 8MiB
+    iscsi enable a=127.254.0.1
+    iscsi create t --lun vms/disk --allow iqn.a
+    iscsi set t --allow iqn.b
+    iscsi connect t
+    iscsi secret iqn.a
+    iscsi move t a
+    iscsi ls
+    iscsi disable
+    iscsi rm t
     image ls vms
     image ls
     image info vms/disk

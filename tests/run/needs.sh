@@ -17,6 +17,7 @@ programs_of() {
     fio) echo fio:fio ;;
     valgrind) echo valgrind:valgrind ;;
     libfuzzer) echo c++:g++ ;;
+    iscsi) echo iscsi-test-cu:libiscsi-bin ;;
     nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
     qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
     archives) echo qemu-img:qemu-utils xz:xz-utils zip:zip zstd:zstd ;;
@@ -30,7 +31,8 @@ programs_of() {
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static swtpm:swtpm ldd:libc-bin xz:xz-utils ;;
     rbd) echo rbd:ceph-common qemu-io:qemu-utils fio:fio ;;
     ceph-daemons) echo ceph-mon:ceph-mon ceph-osd:ceph-osd monmaptool:ceph-base ;;
-    ceph-clients | openstack) echo mmdebstrap:mmdebstrap ;;
+    tgt) echo tgtd:tgt ;;
+    ceph-clients | openstack | iscsi-guest) echo mmdebstrap:mmdebstrap ;;
     ceph-tests) echo xz:xz-utils ;;
     browser) echo chromium:chromium ;;
     uefi-disks) echo mformat:mtools grub-mkstandalone:grub-common ;;
@@ -59,6 +61,7 @@ missing_packages() {
   [ "$1" != iso ] || [ -e /usr/lib/grub/i386-pc ] || echo grub-pc-bin
   [ "$1" != installer ] || [ -e /usr/lib/ISOLINUX/isolinux.bin ] || echo isolinux
   [ "$1" != installer ] || [ -e /usr/lib/syslinux/modules/bios/ldlinux.c32 ] || echo syslinux-common
+  [ "$1" != tgt ] || [ -e /usr/lib/tgt/backing-store/bs_rbd.so ] || echo tgt-rbd
   [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || [ -e "$own_qemu" ] || echo qemu-block-extra
 }
 
@@ -69,6 +72,7 @@ schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
 debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
+iscsi_guest=${CAIRN_GUEST_ISCSI:-$cache/debian-12-iscsi}
 managed=${CAIRN_GUEST_MANAGED:-$cache/debian-12-python}
 # QEMU runs as a user of its own, who cannot enter a home directory.
 own_qemu=/var/cache/cairn-tests/qemu
@@ -114,6 +118,7 @@ advice() {
       qemu-10) echo "the QEMU of Debian 13 in $qemu_10: run this as root on Debian" ;;
       ceph-tests) echo "the source of Ceph 18.2.7 in $ceph_tests" ;;
       cloud) echo "a Debian 12 with cloud-init in $cloud: run this as root on Debian" ;;
+      iscsi-guest) echo "a Debian 12 with open-iscsi in $iscsi_guest: run this as root on Debian" ;;
       managed) echo "a Debian 12 with Python in $managed: run this as root on Debian" ;;
       server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
     esac
@@ -222,6 +227,11 @@ make_server() {
     make_virtio_initramfs
 }
 
+make_iscsi_guest() {
+  make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,iproute2,e2fsprogs,open-iscsi,multipath-tools &&
+    make_virtio_initramfs
+}
+
 # With NoCloud as its only data source, cloud-init asks no metadata service. Without random addresses, the
 # emulator translates each library only once.
 make_cloud() {
@@ -300,6 +310,7 @@ provide() {
     browser) get_node && { cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser; } ;;
     package) [ -e "$debian/usr/sbin/sfdisk" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server/usr/bin/swtpm" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
+    iscsi-guest) [ -e "$iscsi_guest" ] || { is_root && fetch_from_apt "$iscsi_guest" make_iscsi_guest; } ;;
     managed) [ -e "$managed" ] || { is_root && fetch_from_apt "$managed" make_managed; } ;;
     cloud) [ -e "$cloud/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;

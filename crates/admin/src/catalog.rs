@@ -2,9 +2,9 @@
 
 use crate::actions::{
     auth, backup, backup_job, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config,
-    crash, crush, encryption, firewall, image, limits, loss, mirror, mon, network, node, node_check, notify,
-    osd, osd_disk, peer, pg, pool, power, pull, rule, schedule, snap, stretch, transfer, trash, unfound,
-    upgrade, user,
+    crash, crush, encryption, firewall, image, iscsi, limits, loss, mirror, mon, network, node, node_check,
+    notify, osd, osd_disk, peer, pg, pool, power, pull, rule, schedule, snap, stretch, transfer, trash,
+    unfound, upgrade, user,
 };
 use crate::call::{parser, schema};
 use crate::vm::actions as vm;
@@ -96,6 +96,7 @@ pub static ALL: &[Entry] = entries! {
     encryption: Protect, Unprotect, Convert;
     firewall: Add, Remove;
     image: Create, Resize, Remove, Rename;
+    iscsi: Enable, Disable, Create, Set, Connect, NewSecret, Move, Remove;
     limits: OfImage, OfPool;
     mirror: Promote, Demote;
     mon: Add, Remove;

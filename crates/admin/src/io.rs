@@ -10,6 +10,7 @@ use crate::{Admin, Refused, freeze, session, stopping};
 use cairn_client::{Client, ClientError, ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::iscsi::IscsiMap;
 use cairn_mon_api::schedules::Peer;
 use cairn_mon_api::{Query, Reading, Reply, Request, VmOutline, WholeVm};
 use cairn_mon_client::{CallError, MonClient};
@@ -24,6 +25,7 @@ pub trait MonIo {
     async fn vm(&self, name: &VmName) -> Result<WholeVm, CallError>;
     async fn vm_outlines(&self) -> Result<Vec<VmOutline>, CallError>;
     async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError>;
+    async fn iscsi_targets(&self) -> Result<IscsiMap, CallError>;
 }
 
 pub trait PoolIo: ObjectIo {
@@ -93,6 +95,14 @@ impl MonIo for MonClient {
 
     async fn vm_outlines(&self) -> Result<Vec<VmOutline>, CallError> {
         self.vm_outlines().await
+    }
+
+    async fn iscsi_targets(&self) -> Result<IscsiMap, CallError> {
+        match self.iscsi().await {
+            // Monitors below level 4 have none.
+            Err(error) if error.code() == cairn_wire::ErrorCode::OPNOTSUPP => Ok(IscsiMap::default()),
+            status => Ok(status?.map),
+        }
     }
 
     async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError> {

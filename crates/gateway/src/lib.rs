@@ -6,6 +6,7 @@
 //!
 //! - [`nbd`]: the NBD server, over a unix socket or over TCP with TLS.
 //! - [`vhost`]: the vhost-user-blk server.
+//! - [`iscsi`]: the portals and targets of iSCSI.
 //! - [`ImageDevice`]: a disk image of a cluster as such a device.
 //! - [`Gated`]: a device whose writes can be held back.
 //! - [`GuestDisk`]: the disk of a VM, which has limits and can move to another device.
@@ -15,6 +16,7 @@ mod file;
 mod gated;
 mod guest;
 mod image;
+pub mod iscsi;
 pub mod nbd;
 mod outbox;
 pub mod vhost;

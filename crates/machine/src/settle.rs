@@ -87,6 +87,7 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::ImageMissing,
         HealthCode::VmEmulated,
         HealthCode::VmService,
+        HealthCode::IscsiGateway,
     ];
     let is_lasting = |(code, check): (&HealthCode, &HealthCheck)| {
         check.severity == Severity::Warning && LASTING.contains(code)

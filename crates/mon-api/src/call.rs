@@ -176,6 +176,12 @@ pub enum Query {
     /// Like [`Query::NodeStopChecks`], for each room of a stretched cluster.
     #[serde(with = "UnitSince::<4>")]
     RoomStopChecks,
+    /// The iSCSI targets without secrets, and what their gateways say.
+    #[serde(with = "UnitSince::<4>")]
+    Iscsi,
+    /// The targets with the secrets. Nothing if this is still the newest version.
+    #[serde(with = "VariantSince::<4>")]
+    IscsiToServe(u64),
 }
 
 /// The result of a query.
@@ -232,6 +238,10 @@ pub enum Reading {
     /// With their numbers, the oldest first.
     #[serde(with = "VariantSince::<4>")]
     Log(Vec<(u64, crate::log::Entry)>),
+    #[serde(with = "VariantSince::<4>")]
+    Iscsi(crate::iscsi::IscsiStatus),
+    #[serde(with = "VariantSince::<4>")]
+    IscsiToServe(Option<crate::iscsi::IscsiMap>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.
@@ -280,4 +290,7 @@ pub enum DaemonNews {
     /// An OSD reports a fault of the network, or its end.
     #[serde(with = "VariantSince::<3>")]
     Path(crate::PathReport),
+    /// The iSCSI gateway with this name is running.
+    #[serde(with = "VariantSince::<4>")]
+    Iscsi((HostName, Box<crate::iscsi::Beacon>)),
 }

@@ -18,6 +18,7 @@ pub mod firewall;
 pub mod guest;
 pub mod hardware;
 pub mod history;
+pub mod iscsi;
 mod keep;
 pub mod keys;
 pub mod limits;

@@ -45,11 +45,15 @@ pub enum Source {
     Flags,
     Node,
     Vm,
+    Iscsi,
 }
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(["cluster", "health", "mon", "mgr", "osd", "pool", "flags", "node", "vm"][*self as usize])
+        f.write_str(
+            ["cluster", "health", "mon", "mgr", "osd", "pool", "flags", "node", "vm", "iscsi"]
+                [*self as usize],
+        )
     }
 }
 

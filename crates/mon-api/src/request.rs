@@ -55,6 +55,9 @@ pub enum Request {
     /// A change to the Ceph protocol.
     #[serde(with = "VariantSince::<2>")]
     Ceph(CephCommand),
+    /// A change to iSCSI targets.
+    #[serde(with = "VariantSince::<4>")]
+    Iscsi(crate::iscsi::IscsiCommand),
 }
 
 impl Request {
@@ -104,6 +107,7 @@ impl Request {
             Request::Activity(_) => "write the audit log",
             Request::Provider(_) => "change the identity provider",
             Request::Ceph(_) => "change the Ceph protocol",
+            Request::Iscsi(_) => "change iSCSI targets",
         }
     }
 }
@@ -234,6 +238,9 @@ pub enum LeaderCommand {
     /// Records the flash disk that has the log of an OSD.
     #[serde(with = "VariantSince::<4>")]
     OsdLogDisk((OsdId, Option<String>)),
+    /// Chooses the owners of iSCSI targets.
+    #[serde(with = "VariantSince::<4>")]
+    Iscsi(crate::iscsi::Decision),
 }
 
 /// The result of an accepted request.

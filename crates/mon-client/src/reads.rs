@@ -5,6 +5,7 @@ use cairn_ha::{NoPlace, VmName};
 use cairn_mon_api::activity::ActivityLog;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::history::{Record, Subject};
+use cairn_mon_api::iscsi::{IscsiMap, IscsiStatus};
 use cairn_mon_api::keys::{ClusterKey, KeyPolicy, OsdKey};
 use cairn_mon_api::log::{self, LogQuery};
 use cairn_mon_api::provider::ProviderMap;
@@ -186,6 +187,16 @@ impl MonClient {
     /// Reads the newest changes that were made by the API.
     pub async fn activity(&self) -> Result<ActivityLog, CallError> {
         read!(self, Query::Activity, Reading::Activity)
+    }
+
+    /// Reads the iSCSI targets without secrets, and what their gateways say.
+    pub async fn iscsi(&self) -> Result<IscsiStatus, CallError> {
+        read!(self, Query::Iscsi, Reading::Iscsi)
+    }
+
+    /// Reads them with the secrets, unless `known` is still their version.
+    pub async fn iscsi_to_serve(&self, known: u64) -> Result<Option<IscsiMap>, CallError> {
+        read!(self, Query::IscsiToServe(known), Reading::IscsiToServe)
     }
 
     /// Reads the provider of identities, without its secret.

@@ -25,6 +25,8 @@ cairn_types::canaries! {
         ShardsIgnoreRooms,
         /// Leaves rejections out of the state, so that the next leader does not know them.
         RejectionNotStored,
+        /// Gives an iSCSI target another owner without fencing the former one.
+        IscsiOwnerNotFenced,
         /// Takes out a machine that serves if fewer machines are out then.
         RepairDownsServing,
         /// The preferred room goes on although it lacks the newest writes.

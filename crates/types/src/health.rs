@@ -212,6 +212,10 @@ codes! {
     VmService = "VM_SERVICE",
     /// The loss of one of two rooms would lose data, or the quorum.
     RoomRedundancy = "ROOM_REDUNDANCY",
+    /// An iSCSI gateway is silent, or cannot listen.
+    IscsiGateway = "ISCSI_GATEWAY",
+    /// An iSCSI target or a LUN is not served.
+    IscsiDown = "ISCSI_DOWN",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

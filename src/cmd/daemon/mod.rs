@@ -9,7 +9,7 @@ mod osd;
 pub use cairn_admin::stopping;
 
 use anyhow::{Context, bail};
-use cairn_agent::{schedules, web};
+use cairn_agent::{iscsi, schedules, web};
 use cairn_conf::{DaemonConf, PidFile, Role};
 use cairn_mon_client::Monitors;
 use cairn_node::follow;
@@ -85,7 +85,10 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             (Kind::Mgr, Role::Mgr(own)) => {
                 let calls = schedules::start(&conf)?;
                 web::start(&conf, own)?;
-                mgr::run(&conf, own, identity, calls, stop).await?;
+                let gateway = iscsi::start(&conf)?;
+                let ran = mgr::run(&conf, own, identity, calls, stop).await;
+                gateway.stop().await;
+                ran?;
             }
             _ => bail!("{} is the configuration of another daemon, {}", conf.path.display(), conf.name),
         }

@@ -17,6 +17,7 @@ pub mod crush;
 pub mod encryption;
 pub mod firewall;
 pub mod image;
+pub mod iscsi;
 pub mod limits;
 pub mod loss;
 pub mod mirror;

@@ -80,10 +80,10 @@ impl<'a, P: PoolIo> Guard<'a, P> {
     pub async fn check(&self) -> anyhow::Result<()> {
         let is_forced = self.force == Some(true);
         if !is_forced && !matches!(self.operation, Operation::Freeze | Operation::Start) {
-            let vms = self.vms().await?;
-            self.spare_running(&vms).await?;
+            let references = self.references().await?;
+            self.spare_running(&references).await?;
             if self.operation != Operation::Revise {
-                self.refuse(&vms.into_iter().map(Dependant::Vm).collect::<Vec<_>>(), true)?;
+                self.refuse(&references, true)?;
             }
         }
         // The lock deals with its owner, and says so while it waits for a dead one.
@@ -95,7 +95,7 @@ impl<'a, P: PoolIo> Guard<'a, P> {
         }
         let users = self.lasting_users().await?;
         if users.iter().any(|(_, kind)| *kind != UserKind::Reader) {
-            self.spare_running(&self.vms().await?).await?;
+            self.spare_running(&self.references().await?).await?;
         }
         self.refuse_users(&users)
     }
@@ -115,7 +115,7 @@ impl<'a, P: PoolIo> Guard<'a, P> {
     /// Names the user, where the image library knows only a session.
     pub async fn explain<T>(&self, outcome: Result<T, ImageError>) -> anyhow::Result<T> {
         if let Err(ImageError::InUse { client, .. }) = &outcome {
-            self.spare_running(&self.vms().await.unwrap_or_default()).await?;
+            self.spare_running(&self.references().await.unwrap_or_default()).await?;
             let mut users = image::users(self.pool, self.name).await.unwrap_or_default();
             users.retain(|(opener, _)| opener.client == *client);
             self.refuse_users(&users)?;
@@ -123,16 +123,20 @@ impl<'a, P: PoolIo> Guard<'a, P> {
         Ok(outcome?)
     }
 
-    /// The other VMs that have the image.
-    async fn vms(&self) -> anyhow::Result<Vec<VmName>> {
+    /// The other VMs that have the image, and its LUN.
+    async fn references(&self) -> anyhow::Result<Vec<Dependant>> {
         let id = image::id_of(self.pool, self.name).await?;
-        let mut vms = References::of_vms(self.pool.client().mon()).await?.vms(self.pool, self.name, &id);
-        vms.retain(|vm| Some(vm) != self.own_vm);
-        Ok(vms)
+        let mut all = References::of_users(self.pool.client().mon()).await?.users(self.pool, self.name, &id);
+        all.retain(|it| !matches!(it, Dependant::Vm(vm) if Some(vm) == self.own_vm));
+        Ok(all)
     }
 
-    async fn spare_running(&self, vms: &[VmName]) -> anyhow::Result<()> {
-        for vm in vms {
+    /// A LUN counts as running, also between two owners.
+    async fn spare_running(&self, references: &[Dependant]) -> anyhow::Result<()> {
+        for reference in references {
+            let Dependant::Vm(vm) = reference else {
+                return refuse(&self.what(), std::slice::from_ref(reference));
+            };
             let whole = self.pool.client().mon().vm(vm).await;
             if whole.is_ok_and(|whole| whole.vm.placement.occupies().is_some()) {
                 return Err(crate::error::in_use(format!(

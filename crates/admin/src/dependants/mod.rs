@@ -13,6 +13,7 @@ use cairn_client::image::{self, ImageError, InTrash, Opener, PROTECTED, Snapshot
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::iscsi::IscsiMap;
 use cairn_mon_api::schedules::{ImagePath, Schedule};
 use cairn_mon_api::{Query, Reading, ScheduleMap};
 use cairn_mon_client::CallError;
@@ -29,6 +30,8 @@ pub(crate) const NAMED_MAX: usize = 8;
 pub enum Dependant {
     /// A VM that has the image, whether it runs or not.
     Vm(VmName),
+    /// An iSCSI target, with the number of the image there.
+    Lun(String, u8),
     /// A clone, by its pool and name.
     Clone(String),
     /// A protected snapshot, by its full name.
@@ -51,6 +54,7 @@ impl fmt::Display for Dependant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Dependant::Vm(vm) => write!(f, "VM {vm}"),
+            Dependant::Lun(target, number) => write!(f, "iSCSI target {target} (LUN {number})"),
             Dependant::Clone(clone) => write!(f, "clone {clone}"),
             Dependant::Protected(snap) => write!(f, "protected snapshot {snap}"),
             Dependant::Reader(client) => write!(f, "{client} (reader)"),
@@ -69,6 +73,9 @@ impl Dependant {
             Dependant::Vm(vm) => {
                 format!("detach the image from VM {vm} first (`cairn vm disk detach`, `cairn vm cd eject`)")
             }
+            Dependant::Lun(target, number) => {
+                format!("remove the LUN first with `cairn iscsi set {target} --remove-lun {number}`")
+            }
             Dependant::Clone(_) => "flatten or remove the clone first".to_owned(),
             Dependant::Data(_) => "remove that image first".to_owned(),
             Dependant::Protected(_) => "unprotect the snapshot first".to_owned(),
@@ -82,6 +89,13 @@ impl Dependant {
 /// Fails if there are dependants. `what` is such as "remove image vms/a".
 pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()> {
     let Some(first) = dependants.first() else { return Ok(()) };
+    if let Dependant::Lun(..) = first {
+        // Its owner keeps the lock, whatever is forced.
+        return Err(crate::error::in_use(format!(
+            "cannot {what}: it is in use by {first}; {}",
+            first.remedy()
+        )));
+    }
     // This cluster cannot know the schedules of another one.
     let or = if matches!(first, Dependant::Source(_)) { "and" } else { "or" };
     Err(crate::error::in_use(format!(
@@ -117,6 +131,7 @@ pub async fn schedules(mon: &impl MonIo, query: Query) -> anyhow::Result<Schedul
 #[derive(Default)]
 pub struct References {
     vms: Vec<(VmName, ImageId)>,
+    iscsi: IscsiMap,
     schedules: ScheduleMap,
 }
 
@@ -142,13 +157,14 @@ impl References {
             Some(other) => return Err(CallError::unexpected(&other)),
             None => ScheduleMap::default(),
         };
-        Ok(References { schedules, ..References::of_vms(mon).await? })
+        Ok(References { schedules, ..References::of_users(mon).await? })
     }
 
-    /// Asks only for the VMs.
-    async fn of_vms(mon: &impl MonIo) -> Result<References, CallError> {
+    /// Asks only for VMs and LUNs.
+    async fn of_users(mon: &impl MonIo) -> Result<References, CallError> {
         Ok(References {
             vms: if_allowed(mon.vm_images().await)?.unwrap_or_default(),
+            iscsi: if_allowed(mon.iscsi_targets().await)?.unwrap_or_default(),
             ..References::default()
         })
     }
@@ -162,6 +178,17 @@ impl References {
             .collect()
     }
 
+    fn luns(&self, is_it: impl Fn(&ImageId) -> bool) -> Vec<Dependant> {
+        let found = self.iscsi.luns().filter(|(.., lun)| is_it(&lun.image));
+        found.map(|(target, number, _)| Dependant::Lun(target.clone(), number)).collect()
+    }
+
+    /// The VMs and the LUN of an image.
+    pub fn users(&self, pool: &impl ObjectIo, name: &str, id: &str) -> Vec<Dependant> {
+        let vms = self.vms(pool, name, id).into_iter().map(Dependant::Vm);
+        vms.chain(self.luns(|image| leads_to(image, pool, name, id))).collect()
+    }
+
     pub fn schedule(&self, pool: &Pool, name: &str, id: &str) -> Option<(&ImagePath, &Schedule)> {
         self.schedules.schedules.iter().find(|(path, schedule)| match &schedule.id {
             Some(reference) => leads_to(reference, pool, name, id),
@@ -169,12 +196,12 @@ impl References {
         })
     }
 
-    /// The VMs and the schedule of an image.
+    /// The VMs, the LUN and the schedule of an image.
     pub fn of_image(&self, pool: &Pool, name: &str, id: &str) -> Vec<Dependant> {
         let schedule = self.schedule(pool, name, id).map(|(_, schedule)| {
             schedule.copy.as_ref().map_or(Dependant::Schedule, |copy| Dependant::Mirror(copy.to.to_string()))
         });
-        self.vms(pool, name, id).into_iter().map(Dependant::Vm).chain(schedule).collect()
+        self.users(pool, name, id).into_iter().chain(schedule).collect()
     }
 
     /// All that the removal of an image would break. A plain schedule only ends.
@@ -199,6 +226,7 @@ impl References {
         // By the pool, since a VM's image may be in the trash.
         let vms = self.vms.iter().filter(|(_, image)| image.pool == pool.id());
         let mut all: Vec<Dependant> = vms.map(|(vm, _)| Dependant::Vm(vm.clone())).collect();
+        all.extend(self.luns(|image| image.pool == pool.id()));
         for namespace in image::namespaces(pool).await? {
             all.extend(self.of_namespace(&namespace).await?);
         }
@@ -228,15 +256,14 @@ fn protected(pool: &Pool, image: &str, snaps: Vec<Snapshot>) -> impl Iterator<It
     protected.map(move |snap| format!("{}/{image}@{}", pool.pool_name(), snap.name))
 }
 
-/// Fails if a VM has this image in the trash, unless its deletion has begun and cannot be undone.
+/// Fails if a VM or a LUN has this image in the trash, unless its deletion has begun and cannot be undone.
 pub async fn check_deletion(pool: &Pool, entry: &InTrash) -> anyhow::Result<()> {
     if entry.image.state == Trashed::IS_DELETED {
         return Ok(());
     }
     // By its id alone, since it has no name.
-    let vms = References::read(pool.client().mon()).await?.vms(pool, "", &entry.id);
-    let vms: Vec<Dependant> = vms.into_iter().map(Dependant::Vm).collect();
-    refuse(&format!("delete image {}/{}", pool.pool_name(), entry.image.name), &vms)
+    let users = References::read(pool.client().mon()).await?.users(pool, "", &entry.id);
+    refuse(&format!("delete image {}/{}", pool.pool_name(), entry.image.name), &users)
 }
 
 /// Whether another cluster refuses the use of a pool. Other errors may pass by themselves.

@@ -1,6 +1,6 @@
 //! Objects that are parts of images.
 
-use super::{Dependant, References, clients, listed};
+use super::{References, clients, listed};
 use anyhow::bail;
 use cairn_client::{ObjectIo, Pool, image};
 use cairn_types::PoolId;
@@ -19,8 +19,7 @@ pub async fn check_object(pool: &Pool, object: &str) -> anyhow::Result<()> {
     let Some((pool, name, id)) = image_of(pool, object).await else {
         bail!("{what}: images and VMs keep their data under such names; add --force if none needs it");
     };
-    let vms = References::read(pool.client().mon()).await?.vms(&pool, &name, &id);
-    let mut users: Vec<Dependant> = vms.into_iter().map(Dependant::Vm).collect();
+    let mut users = References::read(pool.client().mon()).await?.users(&pool, &name, &id);
     users.extend(clients(&pool, &name).await?);
     let used =
         if users.is_empty() { String::new() } else { format!(", which is in use by {}", listed(&users)) };

@@ -121,8 +121,8 @@ impl Image {
         };
         let mut users = references.of_image(pool, &info.name, &info.id);
         users.extend(source(pool, &info.name).await?);
-        // The session of a VM's process would say nothing more.
-        if !matches!(users.first(), Some(Dependant::Vm(_))) {
+        // The session of a VM's process or a target's owner would say nothing more.
+        if !matches!(users.first(), Some(Dependant::Vm(_) | Dependant::Lun(..))) {
             users.extend(clients(pool, &info.name).await?);
         }
         Ok(Image {

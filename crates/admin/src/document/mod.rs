@@ -12,6 +12,7 @@ pub mod guests;
 pub mod history;
 pub mod images;
 pub mod interfaces;
+pub mod iscsi;
 pub mod load;
 pub mod machines;
 pub mod operations;

@@ -4,6 +4,7 @@ use crate::Refused;
 use crate::document::balancer::Balancer;
 use crate::document::ceph::CephStatus;
 use crate::document::crush::Crush;
+use crate::document::iscsi::Iscsi;
 use crate::document::osds::{NO_STATISTICS, Osds};
 use crate::document::pools::{self, Pool};
 use crate::document::space::Space;
@@ -166,5 +167,24 @@ impl Query for ShowCeph {
 }
 
 impl Answer for CephStatus {
+    type Document = Self;
+}
+
+#[derive(Deserialize, IntoParams)]
+pub struct ShowIscsi {}
+
+impl Query for ShowIscsi {
+    const ROUTE: &str = "/iscsi";
+    const SUMMARY: &str = "List iSCSI gateways, targets, LUNs and initiators";
+    const RIGHT: &str = "/pools";
+    type Output = Iscsi;
+
+    async fn read(&self, reader: &Reader) -> anyhow::Result<Self::Output> {
+        let (status, map) = tokio::try_join!(reader.mon.iscsi(), reader.mon.osd_map())?;
+        Ok(Iscsi::new(&status, &map))
+    }
+}
+
+impl Answer for Iscsi {
     type Document = Self;
 }

@@ -22,6 +22,7 @@ pub fn add(routes: Routes) -> Routes {
         .query::<cluster::ShowBalancer>()
         .query::<cluster::ShowCrush>()
         .query::<cluster::ShowCeph>()
+        .query::<cluster::ShowIscsi>()
         .query::<images::ListImages>()
         .query::<images::ListSnapshots>()
         .query::<load::ShowLoad>()

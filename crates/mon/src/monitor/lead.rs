@@ -202,6 +202,11 @@ impl Lead {
         &self.watch.vms
     }
 
+    /// What this leader knows of iSCSI gateways.
+    pub fn iscsi(&self) -> &crate::service::iscsi::Watch {
+        &self.watch.iscsi
+    }
+
     /// The machines on which VMs can be started now.
     pub fn machines(&self, now: Now) -> Option<cairn_ha::Machines> {
         self.watch.vms.machines(now.steady)
@@ -319,6 +324,10 @@ impl Lead {
             DaemonNews::MgrBeacon { name, addr } => self.watch.mgr.beacon(&name, addr, now.steady),
             DaemonNews::SessionBeacon(session) => {
                 self.sessions.beacon(session, now.steady);
+                None
+            }
+            DaemonNews::Iscsi((name, beacon)) => {
+                self.watch.iscsi.beacon(state, name, *beacon, now.steady);
                 None
             }
             DaemonNews::Digest { .. } | DaemonNews::Renewal { .. } | DaemonNews::Path(_) => None,

@@ -72,21 +72,26 @@ impl Monitor {
         let view = View { state, quorum: &quorum, digest, machines: machines_view, unreachable, paths, now };
         let reports = || self.lead.as_ref().map(|lead| lead.fresh_reports(self.now)).unwrap_or_default();
         let ahead = || self.lead.as_ref().map(|lead| lead.clocks(self.now)).unwrap_or_default();
+        let check_reports = |health: &mut cairn_types::Health| {
+            versions::check(&self.versions(), health);
+            clocks::check(state, &ahead(), health);
+            disks::check(&reports(), health);
+            self.lead.iter().for_each(|lead| lead.iscsi().check(state, self.now.steady, health));
+        };
         Ok(match query {
             Query::Version => Reading::Version(state.version()),
             Query::Status => {
                 let mut status = status::status(view);
-                versions::check(&self.versions(), &mut status.health);
-                clocks::check(state, &ahead(), &mut status.health);
-                disks::check(&reports(), &mut status.health);
+                check_reports(&mut status.health);
                 Reading::Status(status)
             }
             Query::Health => {
                 let mut health = health::health(view);
-                versions::check(&self.versions(), &mut health);
-                clocks::check(state, &ahead(), &mut health);
-                disks::check(&reports(), &mut health);
+                check_reports(&mut health);
                 Reading::Health(health)
+            }
+            Query::Iscsi if let Some(lead) = &self.lead => {
+                Reading::Iscsi(lead.iscsi().status(&state.services.iscsi, self.now.steady))
             }
             Query::Versions => Reading::Versions(self.versions()),
             Query::CephTicketKeys(service) => {

@@ -38,6 +38,7 @@ mod canonical;
 mod config;
 mod draft;
 pub mod health;
+pub mod iscsi;
 pub mod limits;
 pub mod log;
 mod mgr;

@@ -5,7 +5,7 @@
 //! them.
 
 use super::osd::{Block, OsdMapHistory, OsdRecord, OsdState};
-use super::{ApplyError, ClusterState, Draft, Genesis, Refusal, Remembered};
+use super::{ApplyError, ClusterState, Draft, Genesis, Refusal, Remembered, Service};
 use cairn_mon_api::activity::ActivityLog;
 use cairn_mon_api::{AuthCommand, NoticeMap, OsdCommand, Request, TaskMap};
 use cairn_types::{
@@ -96,6 +96,7 @@ impl ClusterState {
         services.users.ticket_key = None;
         services.activity = ActivityLog::default();
         services.log = Default::default();
+        services.iscsi = super::iscsi::without_owners(&services.iscsi);
         ClusterState { services, ..empty }
     }
 
@@ -147,6 +148,9 @@ impl ClusterState {
         // Numbers of notices are never reused. What has failed before is not told again.
         services.notices = NoticeMap { since: now, ..services.notices.without_notices(state.version) };
         services.schedules.version = state.version;
+        if services.iscsi.is_stored() {
+            services.iscsi.version = state.version;
+        }
         let mon = MonInfo { id: MonId(above), addrs: heir.addrs };
         services.mon = MonMap {
             epoch: Epoch(above),

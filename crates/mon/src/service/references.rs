@@ -3,7 +3,7 @@
 
 use super::services::Drafts;
 use super::vms::images;
-use super::{Refusal, schedules, tasks, users};
+use super::{Refusal, iscsi, schedules, tasks, users};
 use cairn_ha::Command as HaCommand;
 use cairn_mon_api::vm_schedules::{SERIES_LEVEL, VmScheduleCommand};
 use cairn_mon_api::{
@@ -48,6 +48,7 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
         }
         Request::Pool(PoolCommand::NameImage(named)) => {
             images::name(&mut next.vms, named);
+            iscsi::name_image(&mut next.iscsi, named);
             if let Ok(pool) = next.osd.pool_name(named.pool) {
                 schedules::names::name_image(&mut next.schedules, &pool, named);
             }
@@ -79,6 +80,7 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
         Request::Node(NodeCommand::Remove { name }) => {
             users::move_roles(&mut next.users, "nodes", name.as_str(), None);
             next.vms.ha.forget_node(name);
+            iscsi::forget_gateway(&mut next.iscsi, name);
             tasks::forget_node(&mut next.tasks, name, now);
         }
         _ => return 0,

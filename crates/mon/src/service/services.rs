@@ -223,6 +223,7 @@ macro_rules! services {
                 let (since, base) = (base.version() + 1, &base.services);
                 let fenced = vms::fence::entries(&base.vms.ha, &self.vms.ha);
                 self.osd.fence(fenced, now, since);
+                self.osd.fence(super::iscsi::fences(&base.iscsi, &self.iscsi), now, since);
                 self.osd.set_background(self.config.background());
                 super::nodes::follow_rooms(&mut self.nodes.keys.policy, self.osd.stretch(), now);
                 let changes = [$(base.$service.changes(self.$service, now).map(Change::$Service),)*];
@@ -272,6 +273,8 @@ services! {
     Provider(provider: cairn_mon_api::provider::ProviderMap) runs [Provider];
     #[serde(with = "cairn_types::VariantSince::<4>")]
     Log(log: super::log::ClusterLog) runs [];
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    Iscsi(iscsi: cairn_mon_api::iscsi::IscsiMap) runs [Iscsi];
 }
 
 #[cfg(test)]

@@ -126,6 +126,10 @@ impl MonIo for Process {
         read!(self, Query::VmOutlines, Reading::VmOutlines)
     }
 
+    async fn iscsi_targets(&self) -> Result<cairn_mon_api::iscsi::IscsiMap, CallError> {
+        Ok(Default::default())
+    }
+
     async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError> {
         read!(self, Query::VmImages, Reading::VmImages)
     }

@@ -217,6 +217,7 @@ fn required_to_read(query: &Query) -> Required<'_> {
         // They have secrets.
         Query::Backup
         | Query::ClusterKeys
+        | Query::IscsiToServe(_)
         | Query::SchedulesToRun
         | Query::UsersToCheck(_)
         | Query::ProviderToAsk => Required::Operator,
@@ -431,6 +432,9 @@ pub(super) fn news(who: &EntityName, rights: &Rights, news: &DaemonNews) -> Resu
         DaemonNews::Node { name, .. } | DaemonNews::Renewal { node: name, .. } => {
             as_machine(who, rights, name)
         }
+        // The gateways of `cairn up` share the operator's certificate.
+        DaemonNews::Iscsi(_) if rights.is_operator() && *rights != Rights::Machine => Ok(()),
+        DaemonNews::Iscsi((name, _)) => as_machine(who, rights, name),
         DaemonNews::MgrBeacon { name, .. } | DaemonNews::Digest { mgr: name, .. } => as_mgr(who, name),
     }
 }

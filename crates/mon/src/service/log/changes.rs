@@ -19,6 +19,7 @@ pub(super) fn between(before: &Services, after: &Services, mut reasons: Reasons)
         let why = fence.map(|fence| format!("VM {} may still run on {}", fence.vm, fence.node));
         reasons.fenced.extend(why.map(|why| (Fenced::Session(*session), why)));
     }
+    entries.extend(crate::service::iscsi::log_entries(&before.iscsi, &after.iscsi, &mut reasons));
     entries.extend(of_osd_map(before.osd.maps.current(), after.osd.maps.current(), &reasons));
     for (one, other, what) in [(after, before, "was added"), (before, after, "was removed")] {
         for name in one.mon.mons.keys().filter(|name| !other.mon.mons.contains_key(*name)) {

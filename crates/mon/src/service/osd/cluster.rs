@@ -69,6 +69,15 @@ impl Command<OsdState> for ClusterCommand {
                 );
                 return Err(Refusal::OfService { code: ErrorCode::BUSY, why });
             }
+            ClusterCommand::Unblock { who: who @ Fenced::Session(session) }
+                if let Some(gateway) = draft.base.services.iscsi.fenced.get(session) =>
+            {
+                let why = format!(
+                    "{who} is a former owner of an iSCSI target that may still exist; its entry ends by itself when \
+                     {gateway} is back, or removed with `cairn node rm`"
+                );
+                return Err(Refusal::OfService { code: ErrorCode::BUSY, why });
+            }
             ClusterCommand::Unblock { who } => {
                 map.blocklist.remove(who).ok_or_else(|| Refusal::NotBlocked { who: who.clone() })?;
                 draft.next.blocks.remove(who);

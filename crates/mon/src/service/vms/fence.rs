@@ -4,7 +4,7 @@
 //! former process from writing.
 
 use crate::service::limits::MAX_BLOCKLIST_MS;
-use cairn_ha::{Fence, State, Vm, VmName};
+use cairn_ha::{State, Vm, VmName};
 use cairn_types::{Fenced, SessionId};
 
 /// How long an entry stays after the machine has confirmed that the process is gone, in milliseconds. What it
@@ -13,11 +13,12 @@ const REST_MS: u64 = 600_000;
 
 /// Returns the entries that follow from a change of the VMs, with their durations in milliseconds.
 pub fn entries(before: &State, after: &State) -> Vec<(Fenced, u64)> {
-    let entry = |(&session, _, fence): (&SessionId, Option<&Fence>, Option<&Fence>)| {
-        // An entry must not expire before its process is gone. Nobody lifts it either: see `is_fenced`.
-        (Fenced::Session(session), if fence.is_some() { MAX_BLOCKLIST_MS } else { REST_MS })
-    };
-    before.fenced.changes(&after.fenced).map(entry).collect()
+    before.fenced.changes(&after.fenced).map(|(session, _, fence)| entry(*session, fence.is_some())).collect()
+}
+
+/// An entry must not expire before its process is gone. Nobody lifts it either: see [`is_fenced`].
+pub fn entry(session: SessionId, may_exist: bool) -> (Fenced, u64) {
+    (Fenced::Session(session), if may_exist { MAX_BLOCKLIST_MS } else { REST_MS })
 }
 
 /// The VM whose current process a client is, if it is to run. Only a new place is a reason to fence it.
