@@ -16,7 +16,7 @@ const FILES = fileURLToPath(new URL('../../crates/api/src/ui', import.meta.url))
 /** Names and addresses, and the button that opens a dialog. The console needs a guest: `tour.mjs` has it. */
 const SCREENS = [
   ['overview', '/'],
-  ...['vms', 'machines', 'storage', 'backups', 'rules', 'figures', 'activity', 'users'].map((name) => [name, `/${name}`]),
+  ...['vms', 'machines', 'storage', 'iscsi', 'backups', 'rules', 'figures', 'activity', 'users'].map((name) => [name, `/${name}`]),
   ['image', '/image?name=vms/web-1'],
   ...['summary', 'hardware', 'snapshots', 'backups', 'ha', 'timeline'].map((tab) => [`vm-${tab}`, `/vm?name=web-1&tab=${tab}`]),
   ...['summary', 'vms', 'network', 'disks', 'timeline', 'logs', 'shell'].map((tab) => [`machine-${tab}`, `/machine?name=n1&tab=${tab}`]),

@@ -196,6 +196,14 @@ export function sample(size, note = 'Debian 13') {
     users: [{ name: 'anna', roles: [{ path: '/', role: 'admin' }], groups: [], created_ms: now - 9 * DAY }],
     groups: [],
     tokens: [],
+    iscsi: {
+      gateways: ['n1', 'n2'].map((machine, at) => ({ machine, state: 'listening', portals: [`10.0.5.${at + 1}:3260`], refused: null })),
+      targets: [{
+        name: 'vmware', iqn: 'iqn.2027-01.internal.cairn:3f2a9c1e:vmware', owner: 'n1', state: 'serving',
+        luns: [{ number: 0, image: 'vms/datastore1', identifier: 'naa.602ca1f3b07d44e19a5c28d6e0b7139f', fault: null }],
+        initiators: [{ name: 'iqn.1998-01.com.vmware:esx1', sessions: 2 }],
+      }],
+    },
     clients: [{ name: 'client.cinder', kind: 'hypervisor', state: 'allowed', pools: { images: 'read', vms: 'write' } }],
     history: events,
     'nodes/n1/history': history,

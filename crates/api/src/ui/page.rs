@@ -11,11 +11,12 @@ const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Paths of the screens. `main.js` shows the one that the address names.
-const SCREENS: [&str; 13] = [
+const SCREENS: [&str; 14] = [
     "/",
     "/machines",
     "/storage",
     "/image",
+    "/iscsi",
     "/vms",
     "/vm",
     "/machine",
@@ -85,7 +86,7 @@ fn script(name: &str) -> Option<&'static str> {
         "action" "api" "chart" "dialog" "draw" "events" "history" "keys" "layout" "load" "log" "login" "main" "own"
         "parts" "rfb" "screens" "status" "tree" "watch" "screens/activity" "screens/backups"
         "screens/figures" "screens/image" "screens/machine" "screens/machines" "screens/network"
-        "screens/clients" "screens/host" "screens/pool" "problems" "tasks" "terminal"
+        "screens/clients" "screens/iscsi" "screens/host" "screens/pool" "problems" "tasks" "terminal"
         "screens/overview" "screens/rules" "screens/screen" "screens/storage" "screens/users" "screens/vm"
         "screens/vms" "vm/bulk" "vm/create" "vm/disks" "vm/fields" "vm/hardware" "vm/list" "vm/power" "vm/schedules"
         "vm/snapshots" "vm/summary" "vm/outcome" "vm/firewall"

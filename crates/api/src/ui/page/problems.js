@@ -11,7 +11,7 @@ const LINKS_MAX = 3;
  * @typedef {{ path: string, text: string, kind?: 'machine' | 'vm', tab?: string, of?: string }} Place
  * @type {Place[]}
  */
-const [MACHINE, NETWORK, LOGS, DISKS, VM, TIMELINE, BACKUPS, POOLS] = [
+const [MACHINE, NETWORK, LOGS, DISKS, VM, TIMELINE, BACKUPS, POOLS, ISCSI] = [
   { path: '/machines', text: 'Show the machines', kind: 'machine', tab: 'summary', of: 'Open' },
   { path: '/machines', text: 'Show the machines', kind: 'machine', tab: 'network', of: 'Network of' },
   { path: '/machines', text: 'Show the machines', kind: 'machine', tab: 'logs', of: 'Logs of' },
@@ -20,6 +20,7 @@ const [MACHINE, NETWORK, LOGS, DISKS, VM, TIMELINE, BACKUPS, POOLS] = [
   { path: '/vms', text: 'Show the VMs', kind: 'vm', tab: 'timeline', of: 'What happened to' },
   { path: '/backups', text: 'Show the backups', kind: 'vm', tab: 'backups', of: 'Backups of' },
   { path: '/storage', text: 'Show the pools' },
+  { path: '/iscsi', text: 'Show iSCSI' },
 ];
 
 /** @type {Record<string, [string, Place]>} */
@@ -44,6 +45,8 @@ const PROBLEMS = {
   VM_HALTED: ['A VM is halted', VM],
   VM_SERVICE: ['The service of a VM does not answer', VM],
   VM_EMULATED: ['A VM runs without KVM', VM],
+  ISCSI_GATEWAY: ['A machine does not serve iSCSI', ISCSI],
+  ISCSI_DOWN: ['An iSCSI disk is unavailable', ISCSI],
   IMAGE_MISSING: ['A disk image is missing', VM],
   IMAGE_HOLES: ['An image has lost data', BACKUPS],
   OSD_DOWN: ['A disk is out of service', DISKS],

@@ -39,6 +39,7 @@ export const SCREENS = [
     view: later('machine') },
   { path: '/storage', name: 'Pools and images', sees: '/pools', needs: ['status', 'pools'], slow: ['df'], view: later('storage') },
   { path: '/image', name: 'Image', sees: '/pools', needs: ['status'], partOf: '/storage', view: later('image') },
+  { path: '/iscsi', name: 'iSCSI', sees: '/pools', needs: ['status', 'iscsi'], view: later('iscsi') },
   { path: '/backups', name: 'Backups', sees: '/vms', needs: CLUSTER, view: later('backups') },
   { path: '/rules', name: 'HA', sees: '/vms', needs: CLUSTER, view: later('rules') },
   { path: '/figures', name: 'Metrics', sees: '/', needs: ['status'], view: later('figures') },
