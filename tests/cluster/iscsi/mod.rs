@@ -154,6 +154,16 @@ fn a_lun_is_an_image_like_any_other() {
     site.refused("iscsi rm t", "is logged in");
     site.refused("iscsi disable", "is logged in");
 
+    let (owner, moves) = (site.owner(), || site.ok("log").matches("target t ").count());
+    let (before, taken) = (moves(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let enable = format!("iscsi enable {owner}={}", taken.local_addr().unwrap());
+    site.refused(&enable, "nothing was changed");
+    drop(taken);
+    assert!(site.ok(&enable).contains(&format!("no longer listens on {}", portal(&owner))));
+    site.ok(&format!("iscsi enable {owner}={}", portal(&owner)));
+    assert_eq!((session.ask(&read(0, 1)).status, moves()), (GOOD, before));
+
+    site.refused("iscsi set t --lun vms/disk@one", "a snapshot cannot be a LUN");
     site.ok("image clone vms/disk@one vms/clone");
     let before = site.target()["luns"][0]["identifier"].clone();
     site.ok("iscsi set t --remove-lun 0 --force");

@@ -104,8 +104,14 @@ impl Iscsi {
                 machine: machine.to_string(),
                 state: beacon.map_or_else(|| "silent".to_owned(), state_of),
                 portals: portals.iter().map(ToString::to_string).collect(),
-                refused: refusal
-                    .map(|it| format!("{}: '{}' from {}: {}", it.at, it.initiator, it.from, it.why)),
+                refused: refusal.map(|it| {
+                    let who = if it.initiator.is_empty() {
+                        "an initiator".to_owned()
+                    } else {
+                        format!("'{}'", it.initiator)
+                    };
+                    format!("{}: {who} from {}: {}", it.at, it.from, it.why)
+                }),
             }
         });
         let targets =

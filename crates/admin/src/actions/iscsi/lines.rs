@@ -1,6 +1,6 @@
 //! The commands with which each kind of initiator logs in. Names and secrets have no character that a shell reads.
 
-use cairn_mon_api::iscsi::{Secrets, Target};
+use cairn_mon_api::iscsi::{Lun, Secrets, Target};
 use data_encoding::HEXLOWER;
 use std::net::SocketAddr;
 
@@ -28,7 +28,7 @@ pub fn lines(
     let login =
         Login { iqn: &target.iqn, portals, user, secret: &secrets.initiator.0, own: &secrets.target.0 };
     let (title, commands) = match system.unwrap_or(guess) {
-        System::Linux => ("Linux with open-iscsi and multipath-tools", login.linux()),
+        System::Linux => ("Linux with open-iscsi and multipath-tools", login.linux(target)),
         System::Esxi => ("ESXi; vmhba64 stands for its iSCSI adapter", login.esxi()),
         System::Windows => ("Windows with the feature Multipath I/O", login.windows()),
         System::XcpNg => (
@@ -45,6 +45,16 @@ pub fn lines(
     format!("On {initiator} ({title}):\n{indented}{others}")
 }
 
+/// By default, Linux's multipath takes only the disks that it was told of.
+pub fn claim(lun: &Lun) -> String {
+    format!("multipath -a {}", wwid(lun))
+}
+
+/// Linux puts the type of an identifier before it.
+fn wwid(lun: &Lun) -> String {
+    format!("3{}", HEXLOWER.encode(&lun.identifier))
+}
+
 struct Login<'a> {
     iqn: &'a str,
     portals: &'a [SocketAddr],
@@ -59,23 +69,25 @@ impl Login<'_> {
         Vec::from_iter(self.portals.iter().map(line)).join("\n")
     }
 
-    /// Without discovery, which would reset the settings of other targets.
-    fn linux(&self) -> String {
+    /// Without discovery, which would reset the settings of other targets. A path may log in twice before it fails: the
+    /// first try can still lead to the dead owner, and multipath takes 5 s to try a failed path again.
+    fn linux(&self, target: &Target) -> String {
         let Login { iqn, user, secret, own, .. } = self;
         let (node, auth) = (format!("iscsiadm -m node -T {iqn}"), "node.session.auth");
         let records = self.each(|portal| format!("{node} -p '{portal},1' -o new"));
+        let claims: String = target.luns.values().map(|lun| claim(lun) + "\n").collect();
         format!(
             "mkdir -p /etc/multipath/conf.d
 printf '%s\\n' 'devices {{' 'device {{' 'vendor CAIRN' 'product IMAGE' 'path_grouping_policy multibus' \\
-  'no_path_retry queue' 'fast_io_fail_tmo 3' '}}' '}}' >/etc/multipath/conf.d/cairn.conf
-multipathd reconfigure
+  'no_path_retry queue' 'fast_io_fail_tmo 5' '}}' '}}' >/etc/multipath/conf.d/cairn.conf
+{claims}multipathd reconfigure
 {records}
 {node} -o update -n node.startup -v automatic \\
   -n {auth}.authmethod -v CHAP \\
   -n {auth}.username -v {user} -n {auth}.password -v '{secret}' \\
   -n {auth}.username_in -v {user} -n {auth}.password_in -v '{own}' \\
-  -n 'node.conn[0].timeo.noop_out_interval' -v 2 -n 'node.conn[0].timeo.noop_out_timeout' -v 2 \\
-  -n 'node.conn[0].timeo.login_timeout' -v 3 -n node.session.iscsi.DefaultTime2Wait -v 0
+  -n 'node.conn[0].timeo.noop_out_interval' -v 1 -n 'node.conn[0].timeo.noop_out_timeout' -v 2 \\
+  -n 'node.conn[0].timeo.login_timeout' -v 2 -n node.session.iscsi.DefaultTime2Wait -v 0
 {node} --login"
         )
     }
@@ -111,14 +123,14 @@ multipathd reconfigure
         let Login { iqn, user, secret, portals, .. } = self;
         let addresses = Vec::from_iter(portals.iter().map(|portal| portal.ip().to_string())).join(",");
         let port = portals.first().map_or(0, SocketAddr::port);
-        let repository = |(number, lun): (&u8, &cairn_mon_api::iscsi::Lun)| {
+        let repository = |(number, lun): (&u8, &Lun)| {
             format!(
                 "# This erases {}.\n\
                  xe sr-create name-label={name}-{number} shared=true type=lvmoiscsi content-type=user \\\n  \
                  device-config:target={addresses} device-config:port={port} device-config:targetIQN={iqn} \\\n  \
-                 device-config:SCSIid=3{} device-config:chapuser={user} device-config:chappassword='{secret}'\n",
+                 device-config:SCSIid={} device-config:chapuser={user} device-config:chappassword='{secret}'\n",
                 lun.image.name,
-                HEXLOWER.encode(&lun.identifier)
+                wwid(lun)
             )
         };
         target.luns.iter().map(repository).collect()

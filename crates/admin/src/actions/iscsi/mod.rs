@@ -21,12 +21,15 @@ async fn change(
     is_done: impl Fn(&IscsiStatus) -> bool,
 ) -> anyhow::Result<IscsiStatus> {
     admin.change(Request::Iscsi(command)).await?;
-    let until = Instant::now() + PATIENCE;
+    let (until, mut quiet_until) = (Instant::now() + PATIENCE, Some(Instant::now() + PATIENCE / 4));
     loop {
         let status = admin.mon().iscsi().await?;
         let is_known = status.beacons.values().all(|beacon| beacon.version >= status.map.version);
         if is_known && is_done(&status) || Instant::now() >= until {
             return Ok(status);
+        }
+        if quiet_until.take_if(|at| Instant::now() >= *at).is_some() {
+            progress::note("the change is stored; waiting for the gateways");
         }
         sleep(INTERVAL).await;
     }

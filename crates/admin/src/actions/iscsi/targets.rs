@@ -1,6 +1,6 @@
 //! Targets, their LUNs, and the initiators that may use them.
 
-use super::lines::{System, lines};
+use super::lines::{System, claim, lines};
 use super::{change, spare_sessions};
 use crate::actions::prelude::*;
 use crate::actions::target::Target as Image;
@@ -55,7 +55,15 @@ fn identifier(fsid: Fsid, image: &Image<'_>) -> [u8; 16] {
 
 async fn edit(admin: &Admin, images: &[ImageName], initiators: &[String]) -> anyhow::Result<Edit> {
     let (fsid, mut add) = (admin.mon().osd_map().await?.fsid, Vec::new());
-    for name in images {
+    for (at, name) in images.iter().enumerate() {
+        if images[..at].contains(name) {
+            return Err(invalid(format!("{name} is given twice: an image is one LUN")));
+        }
+        if name.image.contains('@') {
+            return Err(invalid(format!(
+                "a snapshot cannot be a LUN; make an image of it with `cairn image clone {name} POOL/NAME`"
+            )));
+        }
         if name.pool.contains('/') {
             return Err(invalid(format!(
                 "{name} is in a namespace, and cannot be a LUN; copy it to the pool itself"
@@ -193,7 +201,7 @@ pub struct Set {
     /// Let this initiator use the target; may be repeated
     #[arg(long, value_name = "IQN", value_parser = parse_iqn, group = "change")]
     allow: Vec<String>,
-    /// End the sessions of this initiator, and refuse its logins; may be repeated
+    /// End the sessions of this initiator, and refuse its logins; its secret goes with its last target; may be repeated
     #[arg(long, value_name = "IQN", value_parser = parse_iqn, group = "change")]
     deny: Vec<String>,
     /// Remove and deny also while initiators are logged in
@@ -226,7 +234,10 @@ impl Action for Set {
         let mut sentence = format!("Target {name} is changed.");
         for (number, lun) in &find(&admin.mon().iscsi().await?.map, name)?.luns {
             if luns.get(number).is_none_or(|known| known.binding != lun.binding) {
-                sentence += &format!(" Initiators find {} as LUN {number} after a rescan.", lun.image.name);
+                let (image, claim) = (&lun.image.name, claim(lun));
+                sentence += &format!(
+                    "\nInitiators find {image} as LUN {number} after a rescan. On Linux, run `{claim}` first."
+                );
             }
         }
         access(admin, name, (&self.allow, None), sentence).await

@@ -171,7 +171,7 @@ fn set_portals(
         if addresses.is_empty() && map.portals.remove(gateway).is_some() {
             continue;
         }
-        if !known.contains(gateway.as_str()) {
+        if !known.contains(gateway.as_str()) && !map.portals.contains_key(gateway) {
             let why =
                 format!("there is no machine {gateway}: use one of {}", Vec::from_iter(known).join(", "));
             return Err(refused(ErrorCode::NOENT, why));
