@@ -4,7 +4,7 @@
 
 use super::call::{call, entries, run, run_even_full, well_formed};
 use super::names::{POOL_INFO, header_object};
-use super::{ImageError, Inner, snapshots};
+use super::{Image, ImageError, Inner, snapshots};
 use crate::io::ObjectIo;
 use bytes::Bytes;
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind};
@@ -167,6 +167,14 @@ impl Throttle {
             self.changes.fetch_add(1, Relaxed);
         }
         self.is_free.store(state.1.is_empty(), Relaxed);
+    }
+}
+
+impl<I: ObjectIo> Image<I> {
+    /// Whether requests have to wait for a limit.
+    pub fn is_throttled(&self) -> bool {
+        let (now_ns, state) = (1_000 * self.inner.io.now().0, self.inner.throttle.state.lock());
+        state.1.iter().any(|bucket| bucket.due_ns.saturating_sub(bucket.credit_ns) > now_ns)
     }
 }
 

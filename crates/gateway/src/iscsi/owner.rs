@@ -398,6 +398,10 @@ impl Owner {
         for number in Vec::from_iter(self.units.keys().copied()) {
             let Some(unit) = self.units.get_mut(&number) else { continue };
             let size = unit.disk.as_ref().map_or(0, |disk| disk.image.size());
+            // Waiting for a limit is no stall.
+            if unit.disk.as_ref().is_some_and(|disk| disk.image.is_throttled()) {
+                self.progress_at = now;
+            }
             if unit.retry_at.take_if(|at| *at <= now).is_some() {
                 self.open(number);
             } else if std::mem::replace(&mut unit.size, size) != size {
