@@ -6,6 +6,7 @@
 //! Needs: root, fio, e2fsprogs, nftables, guests
 
 mod features;
+mod iscsi;
 
 use crate::harness::fio::Fio;
 use crate::harness::hosts::{Host, Hosts};

@@ -35,6 +35,7 @@ part guests "emulated guests and whole VMs"
 step guest 1 "a guest rewrites files on a pool that is 70 % full, through 200 snapshots and a replaced disk"
 step real-guests 3 "Debian as a VM and as a container: SSH, a new disk, snapshot, migration, failover, clones, DHCP, watchdog"
 step disks 1 "guests on vhost-user-blk and NBD: a killed gateway, live migration, and a full pool"
+step iscsi 2 "simulated races on fresh seeds; libiscsi's tests; Debian with multipath through each change of the owner"
 step hardware 1 "disks, cards and CDs change under guests, which then migrate and fail over; TPM and Secure Boot"
 step backups 3 "a guest with a TPM is restored into a new cluster; killed snapshots, backups and restores; schedules"
 step qemu-10 4 "the tests of VMs with the QEMU of Debian 13"
@@ -192,10 +193,12 @@ run_round() {
     debian:*) tests/run/debian ;;
     hard-disks:*) tests/run/debian hard-disks ;;
     installer:*) tests/run/installer "$(turn unattended by_hand)" ;;
-    rolling:*) ignored 'test(/^upgrades::/) - test(::features::)' --no-capture ;;
+    iscsi:1) fresh "$seed" 2000 long -p cairn-iscsi simulation::exactly ;;
+    iscsi:2) long -p cairn --test cluster --run-ignored all --no-capture iscsi:: ;;
+    rolling:*) ignored 'test(/^upgrades::/) - test(::features::) - test(::iscsi::)' --no-capture ;;
     features:*) ignored 'test(/^upgrades::features::/)' --no-capture ;;
     processes:*)
-      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|rooms|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
+      ignored 'not test(/^ceph_|^(growth|iscsi|real_guests|bridges|rooms|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
         --cargo-profile release --no-capture
       ;;
     *) echo "the step $1 has no command" >&2 && return 1 ;;

@@ -76,7 +76,8 @@ impl Guest {
         Guest::run(Command::new("qemu-system-x86_64"), &kernel, &initramfs, hardware)
     }
 
-    fn run(mut command: Command, kernel: &Path, initramfs: &Path, hardware: &[&str]) -> Self {
+    /// An `-append` in `hardware` replaces the usual one.
+    pub fn run(mut command: Command, kernel: &Path, initramfs: &Path, hardware: &[&str]) -> Self {
         command
             .args(["-accel", "tcg", "-m", "256", "-nodefaults", "-no-reboot", "-display", "none"])
             .args([
