@@ -192,13 +192,15 @@ fn a_lun_is_an_image_like_any_other() {
 #[test]
 fn a_command_that_waits_for_a_limit_is_no_stall() {
     let site = Site::new();
-    site.ok("image limit vms/disk --write-bps 1KiB");
-    let (owner, mut session) = (site.owner(), site.log_in(0, ""));
-    assert_eq!(session.ask(&write(0, vec![1; 15 << 10])).status, GOOD);
+    site.ok("image limit vms/disk --write-bps 64KiB");
+    let mut session = site.log_in(0, "");
+    // WRITE SAME of 768 KiB, which the next write waits for.
+    let cdb = vec![0x41, 0, 0, 0, 0, 0, 0, 6, 0];
+    assert_eq!(session.ask(&Command { cdb, data: block_of(1), room: 0 }).status, GOOD);
     std::thread::scope(|threads| {
         let waiting = threads.spawn(|| session.ask(&write(0, block_of(1))).status);
         while !waiting.is_finished() {
-            assert_ne!(site.target()["state"], "stalled", "on {owner}");
+            assert_ne!(site.target()["state"], "stalled");
             std::thread::sleep(std::time::Duration::from_millis(500));
         }
         assert_eq!(waiting.join().unwrap(), GOOD);

@@ -18,7 +18,7 @@ use data_encoding::{BASE64URL, HEXLOWER};
 
 outputs! {
     /// A target, and how some of its initiators log in.
-    IscsiAccess { name: String, iqn: String, portals: Vec<String>, initiators: Vec<IscsiLogin> }
+    IscsiAccess { name: String, iqn: String, portals: Vec<String>, #[schema(inline)] initiators: Vec<IscsiLogin> }
     /// The CHAP secrets of an initiator, and the commands that it has to run.
     IscsiLogin { name: String, user: String, secret: String, target_secret: String, instructions: String }
     /// The CHAP secrets that these initiators now share.
