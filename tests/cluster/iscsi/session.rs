@@ -31,7 +31,9 @@ impl Session {
         let mut session =
             Session { socket, input: BytesMut::new(), digests: Digests::default(), commands: 0 };
         let names = format!("InitiatorName={} TargetName={}", text(&own["name"]), text(&access["iqn"]));
-        session.log_in(0, &format!("{names} AuthMethod=CHAP"))?;
+        if let Some(owner) = session.log_in(0, &format!("{names} AuthMethod=CHAP"))?.get("TargetAddress") {
+            return Session::open(owner.trim_end_matches(",1"), access, initiator);
+        }
         let keys = session.log_in(0, "CHAP_A=5")?;
         let challenge = HEXLOWER.decode(&keys["CHAP_C"].as_bytes()[2..]).unwrap();
         let response = HEXLOWER.encode(&chap_response(
@@ -39,11 +41,7 @@ impl Session {
             &text(&own["secret"]),
             &challenge,
         ));
-        if let Some(owner) =
-            session.log_in(0x81, &format!("CHAP_N=cairn CHAP_R=0x{response}"))?.get("TargetAddress")
-        {
-            return Session::open(owner.trim_end_matches(",1"), access, initiator);
-        }
+        session.log_in(0x81, &format!("CHAP_N=cairn CHAP_R=0x{response}"))?;
         session.log_in(0x87, "HeaderDigest=CRC32C DataDigest=CRC32C")?;
         session.digests = Digests { header: true, data: true };
         Ok(session)
