@@ -11,11 +11,13 @@ use cairn_mon_api::log::{self, LogQuery};
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
-    NodeId, NodeMap, NodeStatus, Query, REPORTS_PER_ANSWER, Reading, Status, StopCheck, Task, TaskId,
-    TreeNode, Versions, WholeVm,
+    NodeId, NodeMap, NodeStatus, Query, REPORT_INTERVAL, REPORTS_PER_ANSWER, Reading, Status, StopCheck,
+    Task, TaskId, TreeNode, Versions, WholeVm,
 };
 use cairn_types::{Digest, Health, HostName, MgrMap, MonMap, OsdId, OsdMap};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// Sends a query whose answer is this variant of [`Reading`].
 macro_rules! read {
@@ -109,6 +111,20 @@ impl MonClient {
             if is_end {
                 return Ok(all);
             }
+        }
+    }
+
+    /// The same for a decision. A new leader has no reports, so this waits until each machine's next one was due.
+    pub async fn awaited_node_reports(&self) -> Result<Vec<NodeStatus>, CallError> {
+        const PATIENCE: Duration = REPORT_INTERVAL.saturating_add(Duration::from_secs(5));
+        let is_due = |it: &NodeStatus| it.report.is_none() && Duration::from_millis(it.silent_ms) < PATIENCE;
+        let until = Instant::now() + PATIENCE;
+        loop {
+            let machines = self.node_reports().await?;
+            if !machines.iter().any(is_due) || Instant::now() >= until {
+                return Ok(machines);
+            }
+            sleep(Duration::from_millis(250)).await;
         }
     }
 

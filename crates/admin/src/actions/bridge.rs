@@ -118,7 +118,7 @@ impl Action for Remove {
         }
         let reports = admin
             .mon()
-            .node_reports()
+            .awaited_node_reports()
             .await?
             .into_iter()
             .filter(|it| it.name == *node)

@@ -127,7 +127,7 @@ impl On {
 
     /// Both machines would answer for such an address. On a bridge without a port they do not meet.
     async fn check_addresses(&self, admin: &Admin, settings: &Settings) -> anyhow::Result<()> {
-        for other in admin.mon().node_reports().await?.iter().filter(|it| it.name != self.node) {
+        for other in admin.mon().awaited_node_reports().await?.iter().filter(|it| it.name != self.node) {
             let Some(report) = &other.report else { continue };
             let has_port =
                 |name: &String| report.interfaces.iter().any(|it| it.master.as_ref() == Some(name));
@@ -363,7 +363,7 @@ impl Action for MigrationNetwork {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (nodes, reports) = (admin.mon().nodes().await?, admin.mon().node_reports().await?);
+        let (nodes, reports) = (admin.mon().nodes().await?, admin.mon().awaited_node_reports().await?);
         let network = if self.only_shows() { nodes.migration_network } else { self.network };
         let is_inside = |name: &HostName, node: &NodeInfo, subnet: Cidr| {
             let mut own = reports.iter().filter(|it| it.name == *name).flat_map(|it| &it.report);

@@ -38,7 +38,7 @@ outputs! {
 /// Lets the API name only a disk of a machine, or a partition of one. The machine would overwrite any of its files.
 async fn check_is_disk(admin: &Admin, node: &HostName, device: Option<&String>) -> anyhow::Result<()> {
     let Some(device) = device.filter(|_| !admin.is_local()) else { return Ok(()) };
-    let nodes = admin.mon().node_reports().await?;
+    let nodes = admin.mon().awaited_node_reports().await?;
     let known = nodes.iter().find(|found| found.name == *node);
     if known.is_some_and(|node| node.report.is_none()) {
         return Err(Refused::Later(format!("no recent disk report from {node}: retry in a moment")).into());
@@ -272,7 +272,7 @@ impl Replace {
         };
         let machine =
             machines(admin.mon()).await?.into_iter().find(|(machine, _)| machine.osds.contains(&self.osd));
-        let reports = admin.mon().node_reports().await?;
+        let reports = admin.mon().awaited_node_reports().await?;
         let own = reports
             .iter()
             .filter(|it| machine.as_ref().is_some_and(|(machine, _)| machine.name == it.name.as_str()));

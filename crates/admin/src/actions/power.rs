@@ -43,15 +43,8 @@ async fn reports_again(admin: &Admin, status: &NodeStatus) -> anyhow::Result<boo
 
 /// The machines as they are now. The caller's own comes last.
 async fn turns(admin: &Admin, only: Option<&HostName>) -> anyhow::Result<(Vec<Turn>, Vec<NodeStatus>)> {
-    let (is_chosen, begun) =
-        (|status: &&NodeStatus| only.is_none_or(|node| *node == status.name), Instant::now());
-    let mut reports = admin.mon().node_reports().await?;
-    while reports.iter().any(|it| it.report.is_none() && Duration::from_millis(it.silent_ms) < SETTLE_MAX)
-        && begun.elapsed() < SETTLE_MAX
-    {
-        sleep(INTERVAL).await;
-        reports = admin.mon().node_reports().await?;
-    }
+    let is_chosen = |status: &&NodeStatus| only.is_none_or(|node| *node == status.name);
+    let reports = admin.mon().awaited_node_reports().await?;
     let (machines, map, mut turns) = (machines(admin.mon()).await?, admin.mon().osd_map().await?, Vec::new());
     let checks = admin.mon().node_stop_checks().await?;
     for status in reports.iter().filter(is_chosen) {

@@ -5,7 +5,7 @@ mod equipment;
 use super::prelude::*;
 use crate::sentence;
 use crate::vm::Found;
-use crate::vm::actions::defaults::{new_hardware, reports};
+use crate::vm::actions::defaults::new_hardware;
 use crate::vm::actions::lifecycle::{ask, start};
 use crate::vm::actions::wait::{destination, until_it_has_moved, until_it_stops};
 use crate::vm::copies::NewImages;
@@ -199,6 +199,7 @@ impl CheckedNode {
         let flags = CPU_EXTRAS.iter().filter(|flag| features.contains(&Need::CpuFlag(flag).into()));
         CheckedNode {
             node: machine.name.to_string(),
+            problem: machine.report.is_none().then(|| "it has not reported: see `cairn node ls`".to_owned()),
             processor: Processor::among(&features)
                 .iter()
                 .flat_map(Processor::names)
@@ -259,7 +260,7 @@ impl Action for Check {
         admin.require(POOLS, Some(&self.pool))?;
         admin.pool(&self.pool).await?;
         admin.require_node().await?;
-        let machines = reports(admin).await?;
+        let machines = admin.mon().awaited_node_reports().await?;
         let mut nodes: Vec<_> = machines.iter().map(CheckedNode::new).collect();
         let has_qemu =
             |at: &usize| machines[*at].report.as_ref().is_none_or(|report| report.best_cpu.is_some());

@@ -7,20 +7,6 @@ use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, DiskTransport, Need};
 use cairn_mon_api::{Hardware, NodeStatus};
 
 const CPUS: u16 = 2;
-/// Longest wait for the first report of a machine to the leading monitor.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub(crate) async fn reports(admin: &Admin) -> anyhow::Result<Vec<NodeStatus>> {
-    let is_due =
-        |it: &NodeStatus| it.report.is_none() && Duration::from_millis(it.silent_ms) < REPORT_TIMEOUT;
-    loop {
-        let machines = admin.mon().node_reports().await?;
-        if !machines.iter().any(is_due) {
-            return Ok(machines);
-        }
-        sleep(super::change::POLL_INTERVAL).await;
-    }
-}
 
 /// The highest level that all machines with QEMU have. One that has not reported may be the oldest.
 fn shared_cpu(machines: &[NodeStatus]) -> CpuModel {
@@ -49,7 +35,7 @@ fn shared_extras(machines: &[NodeStatus]) -> impl Iterator<Item = &'static str> 
 
 /// Gives a VM the processor and the devices of a new one. The guest's disks and cards keep their names and block sizes.
 pub(crate) async fn renew(admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
-    let machines = reports(admin).await?;
+    let machines = admin.mon().awaited_node_reports().await?;
     (hardware.has_panic_device, hardware.has_guest_agent, hardware.has_watchdog) = (true, true, true);
     (hardware.disk_transport, hardware.has_vhost_net) = (DiskTransport::VhostUser, true);
     if let Some(silent) = machines.iter().find(|it| it.report.is_none()) {
@@ -69,13 +55,14 @@ pub(crate) async fn new_hardware(admin: &Admin) -> anyhow::Result<Hardware> {
     let mut hardware = Hardware { cpus: CPUS, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
     (hardware.guest.restarts_on_panic, hardware.has_4k_blocks, hardware.has_hotplug) = (true, true, true);
     renew(admin, &mut hardware).await?;
-    hardware.cpu_extras = shared_extras(&reports(admin).await?).map(str::to_owned).collect();
+    hardware.cpu_extras =
+        shared_extras(&admin.mon().awaited_node_reports().await?).map(str::to_owned).collect();
     Ok(hardware)
 }
 
 /// Refuses the name of a flag that no machine has. QEMU would not start with a misspelt one.
 pub(crate) async fn check_cpu_flag(admin: &Admin, flag: &str) -> anyhow::Result<()> {
-    let machines = reports(admin).await?;
+    let machines = admin.mon().awaited_node_reports().await?;
     let mut processors =
         machines.iter().flat_map(|it| &it.report).flat_map(|it| Processor::among(&it.guest_features));
     if processors.any(|processor| processor.flags().contains(flag)) {
@@ -89,7 +76,7 @@ pub(crate) async fn check_cpu_flag(admin: &Admin, flag: &str) -> anyhow::Result<
 
 /// For a VM with Secure Boot that gets its variables from the machine on which it first starts.
 pub(crate) async fn warn_of_old_certificates(admin: &Admin) -> anyhow::Result<()> {
-    let machines = lacking(&reports(admin).await?, Need::SecureBoot2023);
+    let machines = lacking(&admin.mon().awaited_node_reports().await?, Need::SecureBoot2023);
     if !machines.is_empty() {
         progress::note(&format!(
             "the package ovmf on {} lacks Microsoft's certificates of 2023, so Secure Boot may refuse new boot loaders: \
