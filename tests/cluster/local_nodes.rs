@@ -91,10 +91,11 @@ fn a_guest_is_frozen_for_a_snapshot() {
     cluster.ok(&["down"]);
 }
 
-/// Hides `erms` from QEMU's answers once the file `updated` exists, as an update of the microcode may.
+/// Hides `erms` from QEMU's answers once the file `updated` exists, as an update of the microcode may. Without a
+/// machine type it always does, as QEMU does with flags that it has withdrawn.
 const QEMU_WRAPPER: &str = r#"#!/bin/bash
 PATH=${0%/bin/*}/lib/bin:${PATH#*:}
-[[ -e ${0%/*}/updated && $* = *'-qmp stdio'* ]] || exec qemu-system-x86_64 "$@"
+[[ (-e ${0%/*}/updated || $* = *'-machine none'*) && $* = *'-qmp stdio'* ]] || exec qemu-system-x86_64 "$@"
 qemu-system-x86_64 "$@" | sed 's/"erms": true/"erms": false/'
 "#;
 

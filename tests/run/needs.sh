@@ -21,6 +21,7 @@ programs_of() {
     nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
     qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
     archives) echo qemu-img:qemu-utils xz:xz-utils zip:zip zstd:zstd ;;
+    btrfs) echo mkfs.btrfs:btrfs-progs mount:mount ;;
     e2fsprogs) echo mkfs.ext4:e2fsprogs ;;
     curl) echo curl:curl ;;
     jq) echo jq:jq ;;

@@ -83,6 +83,13 @@ impl Dialogue {
 
     /// Shows a ticket for the OSDs, and returns its session key.
     fn show_ticket(&mut self) -> Result<Key, Fault> {
+        let key = self.offer_ticket()?;
+        self.hear();
+        Ok(key)
+    }
+
+    /// The same without reading the verdict.
+    fn offer_ticket(&mut self) -> Result<Key, Fault> {
         let grant = Grant { secret: SECRET, client: &client(), now: NOW, entropy: [4; 32] };
         let tickets = encode(|out| grant.write_services(out, 0b10_0111, &KEY));
         assert_eq!(tickets[1], 3, "only those that Linux asks for");
@@ -105,7 +112,6 @@ impl Dialogue {
         let challenge = decrypt(&key, &self.request(&authorizer(0))?)?;
         let answer = authorizer(Reader::new(&challenge[1..]).u64()? + 1);
         self.say(AUTH_REQUEST_MORE, |out| _ = out.bytes(&answer))?;
-        self.hear();
         Ok(key)
     }
 
@@ -158,6 +164,28 @@ fn a_ticket_holds_for_its_service_and_its_time() {
     assert_eq!(show(daemon(SECRET, Service::Osd, 36)), Err(Fault::Denied));
     assert_eq!(show(daemon(SECRET, Service::Mgr, 0)), Err(Fault::Denied));
     assert_eq!(show(daemon(KEY, Service::Osd, 0)), Err(Fault::Denied));
+}
+
+/// Linux prints a warning with a stack trace for any other length.
+#[test]
+fn in_crc_mode_the_connection_secret_is_empty() -> Result<(), Fault> {
+    const BEFORE_PAYLOAD: usize = 16;
+    let mut with_osd = Dialogue::new(daemon(SECRET, Service::Osd, 0));
+    let key = with_osd.offer_ticket()?;
+    let reply = decrypt(&key, Reader::new(&with_osd.hear().segments[0][BEFORE_PAYLOAD..]).bytes()?)?;
+    assert_eq!(Reader::new(&reply[9..]).bytes()?.len(), 0);
+
+    let mut with_monitor = Dialogue::new(monitor());
+    with_monitor.prove("hv", 0, KEY)?;
+    with_monitor.server.grant(&Grant { secret: SECRET, client: &client(), now: NOW, entropy: [4; 32] });
+    let done = with_monitor.hear();
+    // After the request's type and result, and the version and number of the tickets.
+    let mut from = Reader::new(&done.segments[0][BEFORE_PAYLOAD + 11..]);
+    let (_, _, key, _, _ticket) = (from.u32()?, from.u8()?, from.bytes()?, from.u8()?, from.bytes()?);
+    let key = Key(decrypt(&KEY, key)?[13..29].try_into().unwrap());
+    let secret = decrypt(&key, Reader::new(from.bytes()?).bytes()?)?;
+    assert_eq!(Reader::new(&secret).bytes()?.len(), 0);
+    Ok(())
 }
 
 #[test]

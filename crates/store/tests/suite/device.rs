@@ -272,6 +272,26 @@ fn a_loop_device_is_trimmed_and_locked_without_keeping_udev_out() {
     assert!(matches!(FileDevice::open(&path), Err(OpenError::InUse(..))));
 }
 
+// Needs: root, btrfs
+#[test]
+fn a_file_on_btrfs_is_overwritten_in_place_and_in_whole_pages() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new_in(on_disk()).unwrap());
+    disk.as_file().set_len(256 << 20).unwrap();
+    let run = |line: &str| {
+        let mut shell = std::process::Command::new("sh");
+        assert!(shell.args(["-c", line]).arg(disk.path()).arg(dir.path()).status().unwrap().success());
+    };
+    run(r#"mkfs.btrfs -q "$0" && mount -o loop "$0" "$1""#);
+    // The file system lasts as long as this handle, also if the test fails.
+    let root = std::fs::File::open(dir.path()).unwrap();
+    run(r#"umount --lazy "$1""#);
+    let path = PathBuf::from(format!("/proc/self/fd/{}/disk", std::os::fd::AsRawFd::as_raw_fd(&root)));
+
+    let medium = FileMedium::create(&path, LEN).unwrap();
+    let flags = rustix::fs::ioctl_getflags(std::fs::File::open(&path).unwrap()).unwrap();
+    assert_eq!((flags.contains(rustix::fs::IFlags::NOCOW), medium.log_unit_bytes(0).unwrap()), (true, 4096));
+}
+
 /// The ring of a killed process keeps the lock like this.
 #[test]
 fn a_lock_that_ends_in_a_moment_is_waited_for() {

@@ -433,6 +433,16 @@ mod tests {
     }
 
     #[test]
+    fn the_hosts_model_loses_the_flags_that_its_guest_must_not_have() {
+        let mut start = Start { hides_arch_capabilities: true, ..whole(Firmware::Bios) };
+        start.hardware.cpu = CpuModel::Host;
+        start.hardware.cpu_flags_off.insert("hle".into());
+        let line = arguments(&start, Accelerator::Kvm, false, &taps());
+        let cpu = &line[line.iter().position(|it| it == "-cpu").unwrap() + 1];
+        assert!(cpu.starts_with("host") && cpu.ends_with(",-hle,-arch-capabilities"), "{cpu}");
+    }
+
+    #[test]
     fn vhost_serves_disks_and_bridged_cards() {
         let mut start = whole(Firmware::Bios);
         (start.hardware.disk_transport, start.hardware.has_vhost_net) = (DiskTransport::VhostUser, true);
