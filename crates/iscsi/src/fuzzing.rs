@@ -48,7 +48,7 @@ pub fn initiator(bytes: &[u8]) {
     }
 
     let mut bench = Bench { target: Target::new("target".into()), now: Now::default(), due: VecDeque::new() };
-    bench.handle(Event::Added(0, [0; 16]));
+    bench.handle(Event::Added { lun: 0, identifier: [0; 16], physical_4k: false });
     bench.handle(Event::Opened { lun: 0, size: SIZE, reservations: Reservations::default() });
     for id in 0..2 {
         let mut agreed = Agreed { isid: [id as u8; 6], ..Agreed::default() };
@@ -63,7 +63,7 @@ pub fn initiator(bytes: &[u8]) {
         bench.answer(answers.into());
     }
     bench.answer(usize::MAX);
-    assert_eq!(bench.target.waits_since(), None);
+    assert_eq!(bench.target.stalled_since(|_| std::time::Duration::ZERO), None);
 }
 
 struct Bench {

@@ -30,6 +30,8 @@ pub struct Lun {
     pub identifier: [u8; 16],
     /// Random. The reservations in the image count only with the same value.
     pub binding: [u8; 16],
+    /// Whether it announces physical blocks of 4 KiB.
+    pub physical_4k: bool,
 }
 
 /// Who serves a target.

@@ -7,6 +7,7 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, kill_process, setrlim
 use serde_json::Value;
 use session::Session;
 use session::commands::*;
+use std::fs::read_to_string;
 use std::io::Write;
 use std::net::TcpStream;
 
@@ -72,8 +73,15 @@ impl Site {
 
     fn signal(&self, gateway: &str, signal: Signal) {
         let pids = self.0.pids();
-        kill_process(pids.iter().find(|(name, _)| *name == format!("mgr.{gateway}")).unwrap().1, signal)
-            .unwrap();
+        let pid = pids.iter().find(|(name, _)| *name == format!("mgr.{gateway}")).unwrap().1;
+        kill_process(pid, signal).unwrap();
+        if signal == Signal::STOP {
+            // Its other threads run on until one has taken the signal.
+            soon("all its threads have stopped", || {
+                let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+                threads.all(|it| read_to_string(it.path().join("stat")).is_ok_and(|it| it.contains(") T ")))
+            });
+        }
     }
 }
 
@@ -122,6 +130,8 @@ fn data_reservations_and_identifiers_outlast_each_change_of_the_owner() {
     let killed = site.owner();
     site.signal(&killed, Signal::KILL);
     goes_on_without(&killed);
+
+    assert!(!site.ok("log").contains("initiators reach"), "each redirect has led to the owner");
 
     site.ok("down");
     site.ok("up --detach");
@@ -245,26 +255,34 @@ fn the_tests_of_libiscsi_pass() {
     let access = site.access();
     let (iqn, own) = (access["iqn"].as_str().unwrap(), &access["initiators"][0]);
     let [secret, target_secret] = ["secret", "target_secret"].map(|key| own[key].as_str().unwrap());
-    let url = |gateway| {
+    site.ok("image create vms/large-blocks --size 128MiB");
+    site.ok("iscsi set t --lun vms/large-blocks --physical-4k");
+    let url = |gateway, lun| {
         let back = format!("target_user=cairn&target_password={target_secret}");
-        format!("iscsi://cairn%{secret}@{}/{iqn}/0?{back}", portal(gateway))
+        format!("iscsi://cairn%{secret}@{}/{iqn}/{lun}?{back}", portal(gateway))
+    };
+    let run = |tests: &str, lun: u8| {
+        let choice = format!("--test=ALL.{tests}");
+        tools::succeed("iscsi-test-cu", &["--dataloss", &choice, &url("a", lun), &url("b", lun)])
     };
     let (list, mut passed, mut skipped) = (tools::succeed("iscsi-test-cu", &["--list"]), 0, 0);
     for suite in list.lines().filter_map(|line| line.strip_prefix("ALL.")).filter(|it| !it.contains('.')) {
-        let choice = format!("--test=ALL.{suite}");
-        let said = tools::succeed("iscsi-test-cu", &["--dataloss", &choice, &url("a"), &url("b")]);
-        for test in said.split("  Test: ").skip(1) {
-            assert!(test.contains("passed") && !test.contains("FAILED\n"), "{suite}.{test}");
-            if !test.contains("[SKIPPED]") {
-                passed += 1;
-                continue;
+        for test in run(suite, 0).split("  Test: ").skip(1) {
+            let mut test = test.to_owned();
+            if test.contains("LBPPB < 2") {
+                test =
+                    run(&format!("{suite}.{}", words(&test)[0]), 1).split_once("  Test: ").unwrap().1.into();
             }
-            // These need physical blocks of more than 512 bytes, or a WRITE SAME without a length.
-            let is_for_other_disks = test.contains("LBPPB < 2") || test.contains("not support 0-blocks");
-            assert!(is_for_other_disks || words(NOT_OFFERED).contains(&suite), "{suite}.{test}");
-            skipped += 1;
+            assert!(test.contains("passed") && !test.contains("FAILED\n"), "{suite}.{test}");
+            // This one says so after it has checked that a WRITE SAME without a length is refused.
+            if test.contains("[SKIPPED]") && !test.contains("not support 0-blocks") {
+                assert!(words(NOT_OFFERED).contains(&suite), "{suite}.{test}");
+                skipped += 1;
+            } else {
+                passed += 1;
+            }
         }
     }
     println!("libiscsi's tests: {passed} passed, {skipped} skipped");
-    assert!(passed >= 180, "{passed}");
+    assert!(passed >= 187, "{passed}");
 }

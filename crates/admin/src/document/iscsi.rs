@@ -44,6 +44,8 @@ pub struct IscsiLun {
     pub image: String,
     /// The NAA identifier by which initiators know it.
     pub identifier: String,
+    /// Whether it announces physical blocks of 4 KiB.
+    pub physical_4k: bool,
     /// Why it cannot be opened.
     pub fault: Option<String>,
 }
@@ -78,6 +80,7 @@ impl IscsiTarget {
             number: *number,
             image: ImageName::of(&lun.image, map).to_string(),
             identifier: format!("naa.{}", HEXLOWER.encode(&lun.identifier)),
+            physical_4k: lun.physical_4k,
             fault: served.and_then(|served| served.faults.get(number).cloned()),
         });
         let initiators = target.initiators.iter().map(|name| IscsiInitiator {

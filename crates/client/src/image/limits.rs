@@ -171,10 +171,11 @@ impl Throttle {
 }
 
 impl<I: ObjectIo> Image<I> {
-    /// Whether requests have to wait for a limit.
-    pub fn is_throttled(&self) -> bool {
+    /// The time by which the limits let all present requests begin.
+    pub fn throttled_for(&self) -> Duration {
         let (now_ns, state) = (1_000 * self.inner.io.now().0, self.inner.throttle.state.lock());
-        state.1.iter().any(|bucket| bucket.due_ns.saturating_sub(bucket.credit_ns) > now_ns)
+        let free_ns = state.1.iter().map(|bucket| bucket.due_ns.saturating_sub(bucket.credit_ns)).max();
+        Duration::from_nanos(free_ns.unwrap_or(0).saturating_sub(now_ns))
     }
 }
 

@@ -70,7 +70,8 @@ struct Owner {
     running: FuturesUnordered<LocalBoxFuture<'static, Completion>>,
     /// Those of `running` that wait for the cluster.
     in_cluster: usize,
-    progress_at: Steady,
+    /// When it last opened an image. Many take their time together.
+    opened_at: Steady,
     used_until: Steady,
 }
 
@@ -126,7 +127,7 @@ impl Owner {
             unflushed: Vec::new(),
             running: FuturesUnordered::new(),
             in_cluster: 0,
-            progress_at: now.steady,
+            opened_at: now.steady,
             used_until: Steady(0),
         };
         owner.follow(spec);
@@ -233,9 +234,6 @@ impl Owner {
             Completion::Answer(event) => {
                 let event = event?;
                 self.now = clock::now();
-                if let Event::Done(..) = event {
-                    self.progress_at = self.now.steady;
-                }
                 self.handle(event);
             }
             Completion::Opened(lun, binding, opened) => self.take_opened(lun, binding, *opened),
@@ -338,8 +336,9 @@ impl Owner {
         }
         for (number, lun) in &spec.luns {
             if !self.units.contains_key(number) {
+                let Lun { identifier, physical_4k, .. } = *lun;
                 let (lun, added_at) = (lun.clone(), self.now.steady);
-                self.handle(Event::Added(*number, lun.identifier));
+                self.handle(Event::Added { lun: *number, identifier, physical_4k });
                 self.units.insert(
                     *number,
                     Unit { lun, disk: None, size: 0, added_at, fault: None, retry_at: None },
@@ -376,7 +375,7 @@ impl Owner {
             (Some(unit), Ok((disk, reservations))) => {
                 let size = disk.image.size();
                 (unit.disk, unit.size, unit.fault) = (Some(Rc::new(disk)), size, None);
-                self.progress_at = self.now.steady;
+                self.opened_at = self.now.steady;
                 self.handle(Event::Opened { lun, size, reservations });
             }
             (Some(unit), Err(error)) => {
@@ -398,10 +397,6 @@ impl Owner {
         for number in Vec::from_iter(self.units.keys().copied()) {
             let Some(unit) = self.units.get_mut(&number) else { continue };
             let size = unit.disk.as_ref().map_or(0, |disk| disk.image.size());
-            // Waiting for a limit is no stall.
-            if unit.disk.as_ref().is_some_and(|disk| disk.image.is_throttled()) {
-                self.progress_at = now;
-            }
             if unit.retry_at.take_if(|at| *at <= now).is_some() {
                 self.open(number);
             } else if std::mem::replace(&mut unit.size, size) != size {
@@ -410,11 +405,13 @@ impl Owner {
         }
         let opening = self.units.values().filter(|unit| unit.disk.is_none() && unit.fault.is_none());
         let opening_since = opening.map(|unit| unit.added_at).min();
-        let waits_since = opening_since.into_iter().chain(self.core.waits_since()).min();
+        let disk_of = |lun| self.units.get(&lun).and_then(|unit| unit.disk.as_ref());
+        let throttled_for = |lun| disk_of(lun).map_or(Duration::ZERO, |disk| disk.image.throttled_for());
+        let waits_since = opening_since.into_iter().chain(self.core.stalled_since(throttled_for)).min();
         let mut served = Served {
             is_ready: opening_since.is_none(),
             is_used: now < self.used_until,
-            stalled_ms: waits_since.map_or(0, |since| now.ms_since(since.max(self.progress_at))),
+            stalled_ms: waits_since.map_or(0, |since| now.ms_since(since.max(self.opened_at))),
             luns: self.units.iter().filter(|(_, unit)| unit.disk.is_some()).map(|(lun, _)| *lun).collect(),
             faults: self.units.iter().filter_map(|(lun, unit)| Some((*lun, unit.fault.clone()?))).collect(),
             sessions: BTreeMap::new(),

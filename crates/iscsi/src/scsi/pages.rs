@@ -88,7 +88,7 @@ fn product_page(code: u8, target: &str, disk: &Identifier) -> Result<Vec<u8>, Se
     Ok(page)
 }
 
-pub fn capacity(cdb: &Cdb, size: u64) -> Vec<u8> {
+pub fn capacity(cdb: &Cdb, size: u64, physical_4k: bool) -> Vec<u8> {
     const THIN_AND_READS_ZEROS: u8 = 0xc0;
     let (last, mut data) = ((size / BLOCK).saturating_sub(1), Vec::new());
     if cdb[0] == 0x25 {
@@ -98,7 +98,8 @@ pub fn capacity(cdb: &Cdb, size: u64) -> Vec<u8> {
     }
     data.put_u64(last);
     data.put_u32(BLOCK as u32);
-    data.put_slice(&[0, 0, THIN_AND_READS_ZEROS]);
+    let blocks_exponent = if physical_4k { 3 } else { 0 };
+    data.put_slice(&[0, blocks_exponent, THIN_AND_READS_ZEROS]);
     data.resize(32, 0);
     cut(data, &cdb[10..14])
 }

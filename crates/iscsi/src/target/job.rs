@@ -138,6 +138,7 @@ impl Target {
     pub(super) fn take_outcome(&mut self, id: TaskId, outcome: Outcome) {
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let Some(lun) = task.command.lun() else { return };
+        task.steps += 1;
         let mut job = match std::mem::replace(&mut task.stage, Stage::Waiting) {
             Stage::Running(job) => job,
             Stage::Saving(change) => {

@@ -9,11 +9,13 @@
 //! | the lease, unit attentions and the execution of commands | `unit` |
 //! | the I/O of commands on blocks | `job`, `ranges` |
 //! | task management, and all that waits for aborted tasks | `aborts` |
+//! | the time without progress | `stalls` |
 
 mod aborts;
 mod job;
 mod ranges;
 mod session;
+mod stalls;
 mod unit;
 
 use crate::login::Agreed;
@@ -75,7 +77,12 @@ pub enum Outcome {
 pub enum Event {
     Tick,
     /// A disk joins the target. Its commands wait until it is opened.
-    Added(u8, Identifier),
+    Added {
+        lun: u8,
+        identifier: Identifier,
+        /// Whether it announces physical blocks of 4 KiB.
+        physical_4k: bool,
+    },
     /// This owner has the lock of the image, and has then read its reservations.
     Opened {
         lun: u8,
@@ -133,6 +140,8 @@ struct Task {
     data: Bytes,
     arrived: Steady,
     stage: Stage,
+    /// The number of its I/Os that have ended.
+    steps: u32,
     /// The bytes that its CDB says it transfers, if that is not the length of its reply.
     transfers: u64,
     /// Whether it ends without a result when its I/O does.
@@ -168,6 +177,8 @@ pub struct Target {
     tasks: BTreeMap<TaskId, Task>,
     last_task: TaskId,
     waiters: Vec<Waiter>,
+    /// The oldest step of each disk that has any, and since when it should have ended.
+    oldest: BTreeMap<u8, (stalls::Step, Steady)>,
     /// Work that an event has made possible. A list instead of recursion, since each step can lead to more.
     agenda: Vec<Step>,
     wake_at: Option<Steady>,
@@ -200,7 +211,7 @@ impl Core for Target {
                 self.agenda.extend(self.units.keys().copied().map(Step::Unit));
             }
             Event::Tick => {}
-            Event::Added(lun, identifier) => self.add_unit(lun, identifier),
+            Event::Added { lun, identifier, physical_4k } => self.add_unit(lun, identifier, physical_4k),
             Event::Opened { lun, size, reservations } => self.open_unit(lun, Some((size, reservations))),
             Event::Unavailable(lun) => self.open_unit(lun, None),
             Event::Resized(lun, size) => self.resize_unit(lun, size),
@@ -242,17 +253,12 @@ impl Target {
             tasks: BTreeMap::new(),
             last_task: 0,
             waiters: Vec::new(),
+            oldest: BTreeMap::new(),
             agenda: Vec::new(),
             wake_at: None,
             is_draining: false,
             out: Vec::new(),
         }
-    }
-
-    /// Since when the oldest command waits for the cluster.
-    pub fn waits_since(&self) -> Option<Steady> {
-        let waits = |task: &&Task| !matches!(task.stage, Stage::Queued | Stage::Receiving { .. });
-        self.tasks.values().find(waits).map(|task| task.arrived)
     }
 
     fn wake(&mut self, at: Steady) {

@@ -269,6 +269,7 @@ impl Target {
             data,
             arrived: self.now,
             stage,
+            steps: 0,
             transfers: 0,
             abort: None,
         };

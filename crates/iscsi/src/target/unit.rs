@@ -30,6 +30,7 @@ enum State {
 
 pub(super) struct Unit {
     identifier: Identifier,
+    physical_4k: bool,
     state: State,
     size: u64,
     lease_end: Steady,
@@ -47,9 +48,10 @@ pub(super) struct Unit {
 type Executed = Result<Option<Vec<u8>>, Failure>;
 
 impl Target {
-    pub(super) fn add_unit(&mut self, lun: u8, identifier: Identifier) {
+    pub(super) fn add_unit(&mut self, lun: u8, identifier: Identifier, physical_4k: bool) {
         let unit = Unit {
             identifier,
+            physical_4k,
             state: State::Opening,
             size: 0,
             lease_end: Steady(0),
@@ -234,7 +236,7 @@ impl Unit {
             return Err(Failure::Conflict);
         }
         match kind {
-            Kind::ReadCapacity => return Ok(Some(pages::capacity(cdb, self.size))),
+            Kind::ReadCapacity => return Ok(Some(pages::capacity(cdb, self.size, self.physical_4k))),
             Kind::ModeSense => return Ok(Some(pages::mode_sense(cdb, self.size)?)),
             Kind::ReportOpcodes => return Ok(Some(pages::opcodes(cdb)?)),
             Kind::ReserveIn => return Ok(Some(self.reservations.report(cdb))),

@@ -23,7 +23,7 @@ impl Bench {
     fn new() -> Bench {
         let (now, numbers, running, sent, closed) = Default::default();
         let mut bench = Bench { target: Target::new("iqn.t".into()), now, numbers, running, sent, closed };
-        bench.handle(Event::Added(0, [6; 16]));
+        bench.handle(Event::Added { lun: 0, identifier: [6; 16], physical_4k: false });
         bench.handle(Event::Opened { lun: 0, size: 1 << 30, reservations: Reservations::default() });
         bench.pass(1_100);
         bench.log_in(1, "a", 0);
@@ -131,10 +131,37 @@ fn the_write_of_a_failed_path_lands_before_all_that_follows() {
 }
 
 #[test]
+fn a_command_that_hangs_is_a_stall_but_a_queue_that_moves_or_a_limit_is_not() {
+    let stalled_ms = |bench: &mut Bench, limit_s| {
+        let since = bench.target.stalled_since(|_| std::time::Duration::from_secs(limit_s));
+        since.map_or(0, |since| bench.now.steady.ms_since(since))
+    };
+    let mut bench = Bench::new();
+    for block in 0..8 {
+        bench.ask(1, &write(block, block_of(1)));
+    }
+    for _ in 0..7 {
+        assert_eq!(stalled_ms(&mut bench, 0), 0);
+        bench.pass(500);
+        bench.complete(Outcome::Done);
+    }
+    // The last one hangs, on a disk that is always 2 s behind its limit.
+    for turn in 0..10_u64 {
+        assert_eq!(stalled_ms(&mut bench, 2), (500 * turn).saturating_sub(2_000));
+        bench.pass(500);
+        bench.ask(2, &write(100, block_of(2)));
+        bench.running.swap(0, 1);
+        bench.complete(Outcome::Done);
+    }
+    bench.complete(Outcome::Done);
+    assert_eq!(stalled_ms(&mut bench, 2), 0);
+}
+
+#[test]
 fn a_resize_a_new_lun_and_a_full_pool_have_their_senses() {
     let mut bench = Bench::new();
     bench.handle(Event::Resized(0, 2 << 30));
-    bench.handle(Event::Added(1, [7; 16]));
+    bench.handle(Event::Added { lun: 1, identifier: [7; 16], physical_4k: false });
     for session in [1, 2] {
         let senses = [(); 3].map(|()| bench.ask(session, &read(3 << 20, 0)).unwrap().sense);
         assert_eq!(senses, [[UNIT_ATTENTION, 0x2a, 9], [UNIT_ATTENTION, 0x3f, 0x0e], [0; 3]]);

@@ -53,7 +53,12 @@ fn identifier(fsid: Fsid, image: &Image<'_>) -> [u8; 16] {
     identifier
 }
 
-async fn edit(admin: &Admin, images: &[ImageName], initiators: &[String]) -> anyhow::Result<Edit> {
+async fn edit(
+    admin: &Admin,
+    images: &[ImageName],
+    physical_4k: bool,
+    initiators: &[String],
+) -> anyhow::Result<Edit> {
     let (fsid, mut add) = (admin.mon().osd_map().await?.fsid, Vec::new());
     for (at, name) in images.iter().enumerate() {
         if images[..at].contains(name) {
@@ -73,7 +78,12 @@ async fn edit(admin: &Admin, images: &[ImageName], initiators: &[String]) -> any
         image::info(&found.pool, &name.image).await?;
         found.guard(Operation::Attach, "serve").check().await?;
         let binding = cairn_net::random_bytes();
-        add.push(Lun { image: found.reference(), identifier: identifier(fsid, &found), binding });
+        add.push(Lun {
+            image: found.reference(),
+            identifier: identifier(fsid, &found),
+            binding,
+            physical_4k,
+        });
     }
     let allow = initiators.iter().map(|name| (name.clone(), random_secrets())).collect();
     Ok(Edit { add, allow, ..Edit::default() })
@@ -160,6 +170,9 @@ pub struct Create {
     /// An image, such as vms/datastore1; may be repeated
     #[arg(long, value_name = "POOL/NAME")]
     lun: Vec<ImageName>,
+    /// These LUNs announce physical blocks of 4 KiB (512e), so that initiators align their I/O
+    #[arg(long, requires = "lun")]
+    physical_4k: bool,
     /// The name of an initiator that may use the target; may be repeated
     #[arg(long, value_name = "IQN", value_parser = parse_iqn)]
     allow: Vec<String>,
@@ -178,8 +191,10 @@ impl Action for Create {
         }
         // Nobody can register a domain below `internal`.
         let iqn = format!("iqn.2027-01.internal.cairn:{}:{name}", HEXLOWER.encode(&fsid.0[..4]));
-        let (sentence, edit) =
-            (format!("Target {name} is {iqn}."), edit(admin, &self.lun, &self.allow).await?);
+        let (sentence, edit) = (
+            format!("Target {name} is {iqn}."),
+            edit(admin, &self.lun, self.physical_4k, &self.allow).await?,
+        );
         change_target(admin, name, IscsiCommand::Create { name: name.clone(), iqn, edit }).await?;
         access(admin, name, (&self.allow, None), sentence).await
     }
@@ -195,6 +210,9 @@ pub struct Set {
     /// Add an image as the lowest free LUN; may be repeated
     #[arg(long, value_name = "POOL/NAME", group = "change")]
     lun: Vec<ImageName>,
+    /// These LUNs announce physical blocks of 4 KiB (512e), so that initiators align their I/O
+    #[arg(long, requires = "lun")]
+    physical_4k: bool,
     /// Remove the LUN with this number, and its reservations; its image stays; may be repeated
     #[arg(long, value_name = "NUMBER", group = "change")]
     remove_lun: Vec<u8>,
@@ -229,7 +247,7 @@ impl Action for Set {
             spare_sessions(&before, name, "deny an initiator", |initiator| self.deny.contains(initiator))?;
         }
         let (remove, deny) = (self.remove_lun.clone(), self.deny.clone());
-        let edit = Edit { remove, deny, ..edit(admin, &self.lun, &self.allow).await? };
+        let edit = Edit { remove, deny, ..edit(admin, &self.lun, self.physical_4k, &self.allow).await? };
         change_target(admin, name, IscsiCommand::Edit { name: name.clone(), edit }).await?;
         let mut sentence = format!("Target {name} is changed.");
         for (number, lun) in &find(&admin.mon().iscsi().await?.map, name)?.luns {

@@ -263,7 +263,7 @@ impl World {
                 Owner { gateway: index, core, epoch, wake_at: None, is_draining: false, in_flight: 1 };
             self.gateways[index].session = session;
             self.running.insert(session, owner);
-            self.deliver(session, Some(Event::Added(0, [6; 16])));
+            self.deliver(session, Some(Event::Added { lun: 0, identifier: [6; 16], physical_4k: false }));
             self.delayed(Happening::AtOsd(session, epoch, Op::Lock));
         }
     }

@@ -27,7 +27,7 @@ fn portal(gateway: &HostName) -> SocketAddr {
 
 fn lun(image: &str) -> Lun {
     let image = ImageId { pool: PoolId(1), name: image.into(), id: Some(image.into()) };
-    Lun { image, identifier: [0; 16], binding: [0; 16] }
+    Lun { image, identifier: [0; 16], binding: [0; 16], physical_4k: false }
 }
 
 fn allow(secret: &str) -> BTreeMap<String, Secrets> {
