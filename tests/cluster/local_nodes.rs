@@ -91,6 +91,23 @@ fn a_guest_is_frozen_for_a_snapshot() {
     cluster.ok(&["down"]);
 }
 
+#[test]
+fn a_vm_that_is_created_after_an_election_gets_the_same_processor() {
+    let cluster = Cluster::up("1GiB");
+    let processor_of = |name| {
+        cluster.ok(&["vm", "create", name, "--disk", "1MiB", "--net", "none", "--no-start"]);
+        cluster.json(&["vm", "show", name])["current"]["cpu"].take()
+    };
+    let before = processor_of("before");
+    assert_eq!(before, "x86-64-v3");
+    cluster.ok(&[
+        "dev",
+        "stop",
+        &format!("mon.{}", cluster.status().unwrap()["mon"]["leader"].as_str().unwrap()),
+    ]);
+    assert_eq!(processor_of("after"), before);
+}
+
 /// Hides `erms` from QEMU's answers once the file `updated` exists, as an update of the microcode may. Without a
 /// machine type it always does, as QEMU does with flags that it has withdrawn.
 const QEMU_WRAPPER: &str = r#"#!/bin/bash

@@ -401,6 +401,20 @@ fn writers_and_a_guest_outlast_the_link_and_the_witness() {
     trial.run("a steady link", A, flap, || rooms.repair_link(2));
 }
 
+/// Writes to each object of an image in turn meanwhile. The waits of a paced load include its own pauses.
+fn longest_write(nbd: &mut Nbd, meanwhile: impl FnOnce() + Send) -> Duration {
+    std::thread::scope(|threads| {
+        let (running, mut longest) = (threads.spawn(meanwhile), Duration::ZERO);
+        for object in (0..16).cycle().take_while(|_| !running.is_finished()) {
+            let begun = Instant::now();
+            ask(nbd, Command::Write { offset: object << 22, data: &[7; 4096] });
+            longest = longest.max(begun.elapsed());
+            sleep(Duration::from_millis(10));
+        }
+        longest
+    })
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn twenty_repairs_of_the_link_take_no_serving_osd_down() {
@@ -409,18 +423,21 @@ fn twenty_repairs_of_the_link_take_no_serving_osd_down() {
     let served = Served::on(&rooms.room(A)[0], "vms/native");
     let (ups, load) =
         (rooms.ups(A), Load::paced(&served.socket, Blocks::zeros(16_384), Duration::from_millis(20)));
-    let mut longest = Duration::ZERO;
+    let other = Served::on(&rooms.room(A)[0], "vms/librbd");
+    let (mut nbd, mut longest) = (Nbd::connect(&other.socket).unwrap(), Vec::new());
     for round in 0..20 {
         rooms.cut_link();
         rooms.is_dark(B);
         load.wait_for_answers(100, SOON);
-        load.longest_wait();
-        rooms.repair_link(round);
-        rooms.are_healthy();
-        longest = longest.max(load.longest_wait());
+        longest.push(longest_write(&mut nbd, || {
+            rooms.repair_link(round);
+            rooms.are_healthy();
+        }));
         assert_eq!(rooms.ups(A), ups, "in round {round}");
     }
-    report_time("longest wait during twenty repairs of the link", longest);
-    eprintln!("{}", rooms.room(A)[0].ok(&["osd", "slow-ops"]));
+    longest.sort();
+    report_time("longest write during a repair of the link, median", longest[10]);
+    report_time("longest write during twenty repairs of the link", longest[19]);
+    report_time("longest write without a repair", longest_write(&mut nbd, || sleep(Duration::from_secs(5))));
     load.stop().blocks.verify(&served.socket);
 }
