@@ -47,7 +47,8 @@ impl Owned {
             let (session, mon) = (*known.get_or_init(|| SessionId(client.session())), client.mon().clone());
             mon.change(Request::Iscsi(IscsiCommand::Register { name: name.clone(), term, session })).await?;
             tracing::info!(name, %session, "serves an iSCSI target");
-            let served = serve(client, follows, arrivals, report).await;
+            // Before it wakes its main future, the runtime makes one more system call.
+            let served = tokio::spawn(serve(client, follows, arrivals, report)).await?;
             let release = IscsiCommand::Release { name, session, is_idle: served.is_ok() };
             let released = mon.with_timeout(RELEASE_TIMEOUT).change(Request::Iscsi(release)).await;
             served.map_err(anyhow::Error::msg)?;

@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use cairn_iscsi::pdu::{Digests, Pdu};
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
-use std::rc::Rc;
+use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -39,7 +39,7 @@ impl Reader {
 pub struct Connection {
     pub initiator: String,
     pub digests: Digests,
-    pub writer: Rc<OwnedWriteHalf>,
+    pub writer: Arc<OwnedWriteHalf>,
     pub outbox: Outbox,
     /// Whether it waits until the socket takes more.
     pub is_blocked: bool,

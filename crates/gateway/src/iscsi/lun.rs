@@ -18,7 +18,7 @@ pub struct Disk {
     binding: [u8; 16],
 }
 
-pub type Opened = Result<(Disk, Reservations), Box<dyn Error>>;
+pub type Opened = Result<(Disk, Reservations), Box<dyn Error + Send + Sync>>;
 
 impl Disk {
     /// Opens the image, acquires its lock, and only then reads the reservations.
@@ -28,7 +28,10 @@ impl Disk {
         let image = Image::open_by_id(&pool, id, &lun.image.name, mode).await?;
         let locked = async {
             image.acquire_lock().await?;
-            Ok::<_, Box<dyn Error>>(Reservations::decode(&image.reservations().await?, &lun.binding)?)
+            Ok::<_, Box<dyn Error + Send + Sync>>(Reservations::decode(
+                &image.reservations().await?,
+                &lun.binding,
+            )?)
         };
         match locked.await {
             Ok(reservations) => Ok((

@@ -12,12 +12,12 @@ use cairn_mon_api::iscsi::{self as map, Lun, Served};
 use cairn_net::clock::{self, Alarm};
 use cairn_net::polling::{self, Medium};
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -49,7 +49,7 @@ enum Completion {
 
 struct Unit {
     lun: Lun,
-    disk: Option<Rc<Disk>>,
+    disk: Option<Arc<Disk>>,
     size: u64,
     added_at: Steady,
     fault: Option<String>,
@@ -67,7 +67,7 @@ struct Owner {
     last_session: SessionId,
     /// The sessions that may have something to send.
     unflushed: Vec<SessionId>,
-    running: FuturesUnordered<LocalBoxFuture<'static, Completion>>,
+    running: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// Those of `running` that wait for the cluster.
     in_cluster: usize,
     /// When it last opened an image. Many take their time together.
@@ -83,7 +83,7 @@ pub fn serve(
     mut specs: watch::Receiver<Option<map::Target>>,
     mut logins: mpsc::Receiver<LoggedIn>,
     reports: watch::Sender<Report>,
-) -> LocalBoxFuture<'static, Result<(), String>> {
+) -> BoxFuture<'static, Result<(), String>> {
     Box::pin(async move {
         let Some(spec) = specs.borrow_and_update().clone() else { return Ok(()) };
         let mut owner = Owner::new(client.clone(), spec);
@@ -174,7 +174,7 @@ impl Owner {
         timeout(DRAIN_TIMEOUT, all).await.map_err(|_| "the cluster does not complete its I/O")?
     }
 
-    fn ask_cluster(&mut self, work: impl Future<Output = Completion> + 'static) {
+    fn ask_cluster(&mut self, work: impl Future<Output = Completion> + Send + 'static) {
         self.in_cluster += 1;
         self.running.push(Box::pin(work));
     }
@@ -253,7 +253,7 @@ impl Owner {
         let connection = Connection {
             initiator: agreed.initiator.clone(),
             digests: agreed.digests,
-            writer: Rc::new(writer),
+            writer: Arc::new(writer),
             outbox: Default::default(),
             is_blocked: false,
             is_congested: false,
@@ -350,9 +350,9 @@ impl Owner {
     }
 
     /// Closes the image of a removed LUN. Its I/O would fail, which must not end the whole target.
-    fn close_disk(&mut self, disk: Rc<Disk>) {
+    fn close_disk(&mut self, disk: Arc<Disk>) {
         self.ask_cluster(async move {
-            while Rc::strong_count(&disk) > 1 {
+            while Arc::strong_count(&disk) > 1 {
                 tokio::time::sleep(TICK).await;
             }
             if let Err(error) = disk.image.close().await {
@@ -374,7 +374,7 @@ impl Owner {
         match (self.units.get_mut(&lun).filter(|unit| unit.lun.binding == binding), opened) {
             (Some(unit), Ok((disk, reservations))) => {
                 let size = disk.image.size();
-                (unit.disk, unit.size, unit.fault) = (Some(Rc::new(disk)), size, None);
+                (unit.disk, unit.size, unit.fault) = (Some(Arc::new(disk)), size, None);
                 self.opened_at = self.now.steady;
                 self.handle(Event::Opened { lun, size, reservations });
             }
@@ -385,7 +385,7 @@ impl Owner {
                     self.handle(Event::Unavailable(lun));
                 }
             }
-            (None, Ok((disk, _))) => self.close_disk(Rc::new(disk)),
+            (None, Ok((disk, _))) => self.close_disk(Arc::new(disk)),
             (None, Err(_)) => {}
         }
     }
