@@ -3,8 +3,9 @@
 use crate::txn::{Edit, JournalChange, Op, Sums, Transaction};
 use bytes::Bytes;
 use cairn_types::{ObjectKey, PgId};
+use smallvec::SmallVec;
 
-/// One write to an object, with two attributes and a change of the journal. [`Self::to_transaction`] defines its
+/// One write to an object, with two attributes and a new entry of the journal. [`Self::to_transaction`] defines its
 /// meaning, and its record has the same bytes.
 #[derive(Clone, Debug)]
 pub struct FastWrite {
@@ -16,9 +17,40 @@ pub struct FastWrite {
     pub data: Bytes,
     /// See [`Edit::Write`].
     pub checksums: Option<Sums>,
-    /// Attributes to set.
-    pub xattrs: [(&'static str, smallvec::SmallVec<u8, 64>); 2],
-    pub journal: JournalChange,
+    /// Attributes to set, in the order of their names.
+    pub xattrs: [(&'static str, SmallVec<u8, 64>); 2],
+    pub journal: JournalAppend,
+}
+
+/// A [`JournalChange`] that only adds one entry at the end.
+#[derive(Clone, Debug)]
+pub struct JournalAppend {
+    /// Number of the journal's first entry.
+    pub first: u64,
+    /// Number of the new one.
+    pub at: u64,
+    /// The header, and then the entry.
+    pub values: SmallVec<u8, 384>,
+    pub header_len: usize,
+}
+
+impl JournalAppend {
+    #[inline]
+    pub(crate) fn header_and_entry(&self) -> (&[u8], &[u8]) {
+        self.values.split_at(self.header_len)
+    }
+
+    /// As [`JournalChange::bytes`].
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.values.len() + JournalChange::BYTES_PER_ENTRY
+    }
+
+    fn into_change(self) -> JournalChange {
+        let JournalAppend { first, at, values, header_len } = self;
+        let mut entry = Bytes::copy_from_slice(&values);
+        JournalChange { header: entry.split_to(header_len), first, end: at + 1, at, entries: [entry].into() }
+    }
 }
 
 impl FastWrite {
@@ -28,7 +60,7 @@ impl FastWrite {
         let xattrs =
             Edit::SetXattrs(xattrs.map(|(name, value)| (name.to_owned(), value.to_vec().into())).into());
         let edits = [Edit::Write { offset, data, checksums }, xattrs].into();
-        Transaction { ops: vec![Op::Object(pg, object, edits), Op::Journal(pg, journal)] }
+        Transaction { ops: vec![Op::Object(pg, object, edits), Op::Journal(pg, journal.into_change())] }
     }
 }
 
@@ -44,6 +76,7 @@ pub enum Change {
 
 impl Change {
     /// See [`Transaction::payload_bytes`].
+    #[inline]
     pub fn payload_bytes(&self) -> usize {
         match self {
             Change::General(transaction) => transaction.payload_bytes(),

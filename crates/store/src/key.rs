@@ -76,17 +76,20 @@ pub fn object_key_buf(pg: PgId, object: &ObjectId) -> KeyBuf {
 }
 
 /// Whether a key is that of an object. It may be false for names with a zero byte.
-#[inline]
+#[inline(always)]
 pub fn is_key_of(key: &[u8], pg: PgId, object: &ObjectId) -> bool {
     // No text has the byte 255, so a zero within a name matches nothing but an end mark, and a key has only three.
     let names = || {
         let rest = key.strip_prefix(&pg_key(pg))?.strip_prefix(&object.hash.reverse_bits().to_be_bytes())?;
         let rest = rest.strip_suffix(&pool_bytes(object.pool))?.strip_suffix(&object.snap.0.to_be_bytes())?;
-        [&object.namespace, &object.key, &object.name].iter().try_fold(rest, |rest, name| {
-            if name.is_empty() { rest } else { rest.strip_prefix(name.as_bytes())? }.strip_prefix(&[0, 1])
-        })
+        after_name(after_name(after_name(rest, &object.namespace)?, &object.key)?, &object.name)
     };
     names().is_some_and(<[u8]>::is_empty)
+}
+
+#[inline(always)]
+fn after_name<'a>(rest: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    if name.is_empty() { rest } else { rest.strip_prefix(name.as_bytes())? }.strip_prefix(&[0, 1])
 }
 
 /// Decodes the key of an object. Returns `None` if it is not one.

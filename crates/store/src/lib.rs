@@ -34,7 +34,7 @@ pub use engine::{
     ScrubRange, Stat, Usage,
 };
 pub use error::{DISK_FAULT, Damage, ReadError, StoreError, SubmitError, TransactionError};
-pub use fast_write::{Change, FastWrite};
+pub use fast_write::{Change, FastWrite, JournalAppend};
 pub use raw::{RawError, RawSpeed, random_reads_per_s};
 pub use size::RecordSize;
 pub use store::Store;

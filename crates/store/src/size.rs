@@ -66,8 +66,13 @@ pub(crate) fn record_bytes(mutations: &[Mutation]) -> usize {
     LEN + mutations.iter().map(encoded_bytes).sum::<usize>()
 }
 
-/// The same for the head and the journal of a fast-path write.
-pub(crate) fn fast_write_bytes(key: &[u8], head: &Head, journal: &crate::JournalChange) -> usize {
+/// The same for one logged `Map` of whole blocks.
+pub(crate) fn overwrite_bytes(blocks: usize) -> usize {
+    LEN + MAP + blocks * (CHECKSUM + BLOCK)
+}
+
+/// What the head and the journal of a fast-path write add to these.
+pub(crate) fn fast_write_bytes(key: &[u8], head: &Head, journal: &crate::JournalAppend) -> usize {
     PUT_HEAD + key.len() + head_bytes(head) + OTHER + journal.bytes()
 }
 
@@ -129,6 +134,7 @@ impl RecordSize {
     }
 
     /// Adds a write of `len` bytes.
+    #[inline(always)]
     pub fn write(&mut self, offset: u64, len: usize) {
         let Span { front, whole, back } = Span::of(offset, len);
         self.single(usize::from(front > 0) + usize::from(back > 0));

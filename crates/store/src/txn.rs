@@ -161,9 +161,13 @@ pub struct JournalChange {
 }
 
 impl JournalChange {
+    /// Allowance for the length of an entry, in bytes.
+    pub(crate) const BYTES_PER_ENTRY: usize = 8;
+
     /// Length of the header and the entries, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.header.len() + self.entries.iter().map(|entry| 8 + entry.len()).sum::<usize>()
+        self.header.len()
+            + self.entries.iter().map(|entry| Self::BYTES_PER_ENTRY + entry.len()).sum::<usize>()
     }
 }
 

@@ -12,10 +12,9 @@ use cairn_pg::{
     KeptRequest, LogChange, LogEntry, MissingItem, MissingSet, ObjectKey, PastIntervals, PersistedPg, PgInfo,
     PgLog, PgTransaction, RequestMemory, StoreChange, Version,
 };
-use cairn_store::FastWrite;
 use cairn_store::{Edit, Engine, JournalChange, Op, ReadError, Transaction};
+use cairn_store::{FastWrite, JournalAppend};
 use cairn_types::{Epoch, ObjectId, PgId, SnapId};
-use cairn_wire::Arena;
 use serde::Serialize;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -88,12 +87,18 @@ fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<Bytes
     (all.slice(..ends[0]), ends.windows(2).map(|part| all.slice(part[0]..part[1])).collect())
 }
 
-/// As [`journal_values`], for the usual values of a fast-path write.
-fn flat_journal_values(
-    info: &PgInfo,
-    entry: &LogEntry,
-    arena: &mut Arena<8192>,
-) -> Option<(Bytes, SmallVec<Bytes, 1>)> {
+/// Appends the encoded info and an entry to `out`. Returns the length of the info.
+#[inline(never)]
+fn put_journal_values(info: &PgInfo, entry: &LogEntry, out: &mut SmallVec<u8, 384>) -> usize {
+    let (header, entries) = journal_values(info, std::slice::from_ref(entry));
+    out.extend_from_slice_copy(&header);
+    out.extend_from_slice_copy(&entries[0]);
+    header.len()
+}
+
+/// The same for the usual values of a fast-path write.
+#[inline(always)]
+fn put_flat_journal_values(info: &PgInfo, entry: &LogEntry, out: &mut SmallVec<u8, 384>) -> Option<usize> {
     const LEN: usize = 512;
     let mut bytes = [0; LEN];
     let mut rest = &mut bytes[..];
@@ -101,8 +106,8 @@ fn flat_journal_values(
     let header_len = LEN - rest.len();
     super::flat::put_entry(entry, &mut rest)?;
     let len = LEN - rest.len();
-    let mut values = arena.copy(&bytes[..len]);
-    Some((values.split_to(header_len), [values].into()))
+    out.extend_from_slice_copy(&bytes[..len]);
+    Some(header_len)
 }
 
 /// Omap keys with their values, in one allocation.
@@ -212,24 +217,29 @@ impl PgWriter {
     }
 
     /// As [`PgWriter::transaction`], for a fast-path write. The group is active, so it is stored already.
-    pub(super) fn fast_write(&mut self, write: LoggedWrite, arena: &mut Arena<8192>) -> FastWrite {
-        let LoggedWrite { pg_info, entry, offset, data, info, coded, .. } = write;
-        let general = || journal_values(&pg_info, std::slice::from_ref(&entry));
-        let (header, entries) = flat_journal_values(&pg_info, &entry, arena).unwrap_or_else(general);
-        debug_assert_eq!((header.clone(), entries.clone()), general());
+    #[inline(always)]
+    pub(super) fn fast_write(&mut self, write: LoggedWrite) -> FastWrite {
+        let LoggedWrite { ref pg_info, ref entry, offset, info, .. } = write;
+        let mut values = SmallVec::new();
+        let header_len = put_flat_journal_values(pg_info, entry, &mut values)
+            .unwrap_or_else(|| put_journal_values(pg_info, entry, &mut values));
+        if cfg!(debug_assertions) {
+            let mut general = SmallVec::new();
+            assert_eq!((put_journal_values(pg_info, entry, &mut general), &general), (header_len, &values));
+        }
         let at = self.end();
         self.entries.push_back(entry.version);
         FastWrite {
             pg: self.pgid,
-            object: entry.object,
             offset,
-            checksums: whole_block_sums(offset, &data),
-            data: data.into_data(),
+            checksums: whole_block_sums(offset, &write.data),
             xattrs: [
-                (INFO_XATTR, info.encode_with(coded.as_deref())),
+                (INFO_XATTR, info.encode_with(write.coded.as_deref())),
                 (VERSION_XATTR, SmallVec::from(version_array(entry.version))),
             ],
-            journal: JournalChange { header, first: self.first, end: self.end(), at, entries },
+            journal: JournalAppend { first: self.first, at, values, header_len },
+            object: write.entry.object,
+            data: write.data.into_data(),
         }
     }
 

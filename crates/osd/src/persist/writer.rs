@@ -35,8 +35,6 @@ pub struct Writer {
     pub groups: BTreeMap<PgId, PgWriter>,
     /// Index of the stored maps.
     pub maps: MapsKept,
-    /// Memory for log entries until the store has made a checkpoint.
-    pub arena: cairn_wire::Arena<8192>,
     pub shelves: std::collections::BTreeSet<PgId>,
 }
 
@@ -51,10 +49,11 @@ impl Writer {
     }
 
     /// Transaction of a fast-path write.
+    #[inline(always)]
     pub fn fast_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
         let (pgid, token) = (write.pg_info.pgid, write.token);
         let writer = self.groups.entry(pgid).or_insert_with(|| PgWriter::new(pgid));
-        (Change::Fast(writer.fast_write(write, &mut self.arena)), Purpose::Pg(pgid, token))
+        (Change::Fast(writer.fast_write(write)), Purpose::Pg(pgid, token))
     }
 
     /// Replaces the superblock.

@@ -9,6 +9,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
+const BLOCK: usize = crate::limits::BLOCK_BYTES as usize;
+
 /// Both directions of one key, and the blocks that they leave out.
 struct Cipher {
     encrypt: Xts,
@@ -160,6 +162,8 @@ pub(crate) struct Crypt<D> {
     pool: BufferPool,
     /// The offsets of the reads in flight, by tag. The engine's tags are small.
     reads: Vec<Option<u64>>,
+    /// Buffers of one block that [`Self::gather`] has made. The pool would take its lock twice for each.
+    spare: Vec<AlignedBuf>,
 }
 
 impl<D: Device> Crypt<D> {
@@ -173,7 +177,7 @@ impl<D: Device> Crypt<D> {
     ) -> Result<Self, StoreError> {
         let blocking = unlock(&device.blocking(), superblock, key)?;
         let cipher = superblock.key(key)?.map(|key| Cipher::new(&key, superblock));
-        Ok(Crypt { device, blocking, cipher, pool, reads: Vec::new() })
+        Ok(Crypt { device, blocking, cipher, pool, reads: Vec::new(), spare: Vec::new() })
     }
 
     /// The device below, which has the ciphertext.
@@ -203,17 +207,24 @@ impl<D: Device> Crypt<D> {
 
     /// The source of a write of adjacent data blocks. The cipher reads them where they are, which saves a copy.
     pub fn gather<'a>(&mut self, offset: u64, blocks: impl ExactSizeIterator<Item = &'a [u8]>) -> WriteBuf {
-        const BLOCK: usize = crate::limits::BLOCK_BYTES as usize;
-        let mut buf = self.pool.get(blocks.len() * BLOCK);
-        for ((to, from), offset) in
-            buf.as_chunks_mut::<BLOCK>().0.iter_mut().zip(blocks).zip((offset..).step_by(BLOCK))
-        {
+        let spare = self.spare.pop_if(|_| blocks.len() == 1);
+        let mut buf = spare.unwrap_or_else(|| self.pool.get(blocks.len() * BLOCK));
+        for (at, from) in blocks.enumerate() {
+            let to = &mut buf[at * BLOCK..][..BLOCK];
             match &mut self.cipher {
-                Some(cipher) => cipher.encrypt.copy(offset, from, to),
+                Some(cipher) => cipher.encrypt.copy(offset + (at * BLOCK) as u64, from, to),
                 None => to.copy_from_slice(from),
             }
         }
         WriteBuf::Final(buf)
+    }
+
+    /// Takes back a buffer of [`Self::gather`].
+    #[inline]
+    pub fn reuse(&mut self, buf: AlignedBuf) {
+        if buf.len() == BLOCK {
+            self.spare.push(buf);
+        }
     }
 
     /// See [`Device::submit`].

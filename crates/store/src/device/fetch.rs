@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 /// Number of fetches between two removals of those that nobody holds any more.
@@ -66,11 +67,13 @@ pub type Fetch = OnceLock<Option<Vec<u8>>>;
 pub struct Fetching {
     device: Arc<dyn BlockingDevice>,
     fetches: Mutex<BTreeMap<Miss, Weak<Fetch>>>,
+    /// Spares most writes the lock.
+    has_fetches: AtomicBool,
 }
 
 impl Fetching {
     pub fn new(device: Arc<dyn BlockingDevice>) -> Self {
-        Fetching { device, fetches: Mutex::default() }
+        Fetching { device, fetches: Mutex::default(), has_fetches: AtomicBool::new(false) }
     }
 
     /// The device itself, whose reads always block.
@@ -93,11 +96,20 @@ impl Fetching {
         }
         let fetch = Arc::default();
         fetches.insert(miss, Arc::downgrade(&fetch));
+        self.has_fetches.store(true, Relaxed);
         (fetch, true)
     }
 
     /// Disowns the fetches that begin at these offsets, whose content changes. Also those in flight.
+    #[inline]
     pub fn forget(&self, offsets: Range<u64>) {
+        if self.has_fetches.load(Relaxed) {
+            self.remove(offsets);
+        }
+    }
+
+    #[inline(never)]
+    fn remove(&self, offsets: Range<u64>) {
         let mut fetches = self.fetches();
         // Those that nobody holds would make each write search.
         fetches.first_entry().filter(|first| first.get().strong_count() == 0).map(|first| first.remove());
@@ -107,6 +119,7 @@ impl Fetching {
         {
             fetches.remove(&miss);
         }
+        self.has_fetches.store(!fetches.is_empty(), Relaxed);
     }
 
     /// Fills `out`. Within an [`attempt`] only from a fetch, unless that failed or is not `is_intact`: the blocking

@@ -1,19 +1,17 @@
 //! Sequencing and group commit.
 
+use super::bodies::BodyLen;
 use super::unstable::WHOLE;
 use super::{Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
-use crate::error::{StoreError, TransactionError};
-use crate::fast_write::{Change, FastWrite};
-use crate::format::codec::Put;
+use crate::error::{Damage, StoreError, TransactionError};
+use crate::fast_write::Change;
 use crate::format::features::Features;
 use crate::format::mutation::Mutation;
 use crate::format::record::HEADER_BYTES;
 use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, RECORD_BYTES_MAX, REPLAY_BYTES_MAX, record_bytes_max};
-use crate::state::{Misfit, Plan, PlanError};
-use bytes::Bytes;
-use smallvec::SmallVec;
+use crate::state::{FastTarget, Misfit, Plan, PlanError};
 use std::sync::Arc;
 
 /// Data being written to newly allocated blocks, in bytes. Above this limit nothing more is sequenced.
@@ -22,78 +20,8 @@ const ARRIVING_BYTES_MAX: usize = 64 << 20;
 /// Data that may still be on its way to the device when its record is written, in bytes. All transactions of the
 /// record wait for it.
 const AWAITED_BYTES_MAX: usize = 1 << 20;
-/// Most buffers that are kept for reuse, and their longest capacity in elements.
-const SPARE_MAX: usize = 64;
+/// Longest list of mutations that is kept for the next plan.
 const SPARE_LEN_MAX: usize = 1 << 10;
-
-/// Empty buffers for reuse.
-#[derive(Debug, Default)]
-pub struct Spare {
-    bodies: Vec<Vec<u8>>,
-    group: Group,
-}
-
-/// Encoded mutations of a transaction. Their payload is beside them, so that it is copied only into the record.
-#[derive(Debug)]
-struct Body {
-    /// Length of the mutations, then the mutations without payload.
-    encoded: Vec<u8>,
-    /// The position in `encoded` before which a payload belongs, its first device block, and the payload.
-    payloads: SmallVec<(usize, u64, Bytes), 1>,
-    len: usize,
-}
-
-impl Body {
-    fn new(mut encoded: Vec<u8>, capacity: usize) -> Self {
-        encoded.clear();
-        encoded.reserve_exact(capacity);
-        encoded.put_u32(0);
-        Body { encoded, payloads: SmallVec::new(), len: 0 }
-    }
-
-    fn put(&mut self, mutation: &Mutation) {
-        if let Some(payload) = mutation.encode_head(&mut self.encoded)
-            && let Mutation::Map { unit, .. } = mutation
-        {
-            self.len += payload.len();
-            self.payloads.push((self.encoded.len(), *unit, payload.clone()));
-        }
-    }
-
-    fn finish(mut self) -> Self {
-        self.len += self.encoded.len();
-        let len = (self.len - 4) as u32;
-        self.encoded[..4].copy_from_slice(&len.to_le_bytes());
-        self
-    }
-
-    /// Copies everything to the front of `out`.
-    fn copy_to(&self, mut out: &mut [u8]) {
-        let mut put = |part: &[u8]| {
-            let (front, rest) = std::mem::take(&mut out).split_at_mut(part.len());
-            front.copy_from_slice(part);
-            out = rest;
-        };
-        let mut done = 0;
-        for (place, _, payload) in &self.payloads {
-            put(&self.encoded[done..*place]);
-            put(payload);
-            done = *place;
-        }
-        put(&self.encoded[done..]);
-    }
-
-    /// Visits the device blocks of the payload, each with its offset in the copy.
-    fn each_block(&self, mut visit: impl FnMut(u64, usize)) {
-        let mut before = 0;
-        for (place, first, payload) in &self.payloads {
-            for unit in *first..first + payload.len() as u64 / BLOCK_BYTES {
-                visit(unit, place + before);
-                before += BLOCK_BYTES as usize;
-            }
-        }
-    }
-}
 
 /// A sequenced transaction that is not in a record yet.
 #[derive(Debug)]
@@ -101,14 +29,13 @@ pub struct Staged {
     /// `None` for the engine's own.
     pub token: Option<u64>,
     seq: u64,
-    body: Body,
+    len: BodyLen,
     /// Log space that it needs if it gets a record of its own.
     record_bytes: u64,
     payload_bytes: usize,
     /// Number of unfinished writes to newly allocated blocks.
     arriving: usize,
     flush: Flush,
-    keys: SmallVec<Bytes, 2>,
 }
 
 /// When the data that a transaction writes to newly allocated blocks becomes durable.
@@ -125,7 +52,6 @@ enum Flush {
 #[derive(Debug, Default)]
 pub struct Group {
     tokens: Vec<u64>,
-    keys: Vec<Bytes>,
     last_seq: u64,
     payload_bytes: usize,
     /// If a flush is to follow: the number of writes that it waits for, including that of the record.
@@ -164,24 +90,24 @@ impl<D: Device> Engine<D> {
 
     /// Sequences as many queued transactions as the limits allow.
     pub(super) fn sequence(&mut self) {
+        if self.queue.is_empty() {
+            return;
+        }
+        let (most, (_, dirty_bytes_max)) = (self.body_bytes_max(), self.dirty_bounds());
         while !self.queue.is_empty() && !self.starved && self.failure.is_none() {
             let is_full = self.staged_bytes >= 2 * RECORD_BYTES_MAX as u64
                 || self.arriving_bytes >= ARRIVING_BYTES_MAX
-                || self.state.pending.bytes() >= self.dirty_bounds().1
+                || self.state.pending.bytes() >= dirty_bytes_max
                 || self.is_throttled()
                 || self.awaits_checkpoint()
                 || self.waits_for_sweep();
             if is_full {
                 return;
             }
-            let most = self.body_bytes_max();
-            if let Change::Fast(write) = &self.queue[0].change
-                && let Some(plan) = self.state.plan_fast_write(write, most)
-            {
-                if self.stage(plan) {
-                    continue;
-                }
-                return;
+            match self.stage_fast_write(most) {
+                Some(true) => continue,
+                Some(false) => return,
+                None => {}
             }
             let first = &mut self.queue[0];
             let (token, payload_bytes, mut attempts) =
@@ -209,14 +135,40 @@ impl<D: Device> Engine<D> {
                     continue;
                 }
             };
-            if !self.stage(plan) {
+            if !self.stage(plan, None) {
                 return;
             }
         }
     }
 
+    /// As [`Self::stage`], without a plan for the whole transaction. Returns `None` if the first one needs that.
+    #[inline]
+    fn stage_fast_write(&mut self, body_bytes_max: usize) -> Option<bool> {
+        let Change::Fast(write) = &self.queue.front()?.change else { return None };
+        let target = self.state.fast_target(write)?;
+        let Some(overwrite) = self.state.plan_overwrite(&target, write, body_bytes_max) else {
+            let plan = self.state.plan_fast_write(&target, write, body_bytes_max)?;
+            return Some(self.stage(plan, Some(&target)));
+        };
+        if !self.log_has_room(overwrite.record_bytes) {
+            return Some(false);
+        }
+        let seq = self.last_seq + 1;
+        self.bodies.begin();
+        self.state.apply_overwrite(&target, write, &overwrite, seq, &mut self.bodies.encoded);
+        self.bodies.put_payload(overwrite.unit, seq, write.data.clone());
+        if let Err(misfit) = self.state.finish_fast_write(&target, write, &mut self.bodies.encoded) {
+            self.fail_to_apply(misfit);
+            return Some(false);
+        }
+        self.unstable.insert(target.key, seq, target.written);
+        self.stage_first(0, Flush::Done);
+        Some(true)
+    }
+
     /// Carries out the plan of the first queued transaction. Returns whether that was possible.
-    fn stage(&mut self, mut plan: Plan) -> bool {
+    #[inline(never)]
+    fn stage(&mut self, mut plan: Plan, fast_target: Option<&FastTarget>) -> bool {
         if !self.log_has_room(plan.record_bytes) {
             self.state.abandon(plan);
             return false;
@@ -229,24 +181,16 @@ impl<D: Device> Engine<D> {
             plan.mutations.insert(0, Mutation::Unflushed);
             Flush::WithRecord
         };
-        let Some(queued) = self.queue.pop_front() else { return false };
-        let fast_write = if let Change::Fast(write) = &queued.change { Some((&plan, write)) } else { None };
-        let body = match self.apply(&plan.mutations, fast_write, plan.record_bytes - plan.logged_bytes) {
-            Ok(body) => body,
-            Err(error) => {
-                self.queue.push_front(queued);
-                self.fail(error);
-                return false;
-            }
-        };
-        self.state.checked.release_merged();
-        let (token, payload_bytes) = (queued.token, queued.payload_bytes);
+        if let Err(misfit) = self.apply(&plan.mutations, fast_target) {
+            self.fail_to_apply(misfit);
+            return false;
+        }
         if plan.mutations.capacity() <= SPARE_LEN_MAX {
             plan.mutations.clear();
             self.state.spare_mutations = plan.mutations;
         }
-        let seq = self.last_seq;
-        for key in &plan.keys {
+        let seq = self.last_seq + 1;
+        for key in plan.keys {
             self.unstable.insert(key, seq, plan.written.clone().unwrap_or(WHOLE));
         }
         if Canary::EarlyReuse.is_on() {
@@ -268,20 +212,26 @@ impl<D: Device> Engine<D> {
                 arriving += 1;
             }
         }
-        let record_bytes = self.log.record_bytes(body.len);
-        self.staged_bytes += record_bytes;
-        let keys = plan.keys;
-        self.staged.push_back(Staged {
-            token: Some(token),
-            seq,
-            body,
-            record_bytes,
-            payload_bytes,
-            arriving,
-            flush,
-            keys,
-        });
+        self.stage_first(arriving, flush);
         true
+    }
+
+    /// Takes the first queued transaction, which has just been applied, to the staged ones.
+    #[inline(always)]
+    fn stage_first(&mut self, arriving: usize, flush: Flush) {
+        self.state.checked.release_merged();
+        let (token, payload_bytes) = (self.queue[0].token, self.queue[0].payload_bytes);
+        self.queue.pop_front();
+        self.push_staged(Some(token), payload_bytes, arriving, flush);
+    }
+
+    #[inline(always)]
+    fn push_staged(&mut self, token: Option<u64>, payload_bytes: usize, arriving: usize, flush: Flush) {
+        let (seq, len) = (self.last_seq + 1, self.bodies.end());
+        let record_bytes = self.log.record_bytes(len.total);
+        self.last_seq = seq;
+        self.staged_bytes += record_bytes;
+        self.staged.push_back(Staged { token, seq, len, record_bytes, payload_bytes, arriving, flush });
     }
 
     /// Sequences mutations of the engine itself, whose data is written but not flushed. Returns `false` if the log
@@ -291,25 +241,16 @@ impl<D: Device> Engine<D> {
         if !self.log_has_room(bytes) {
             return false;
         }
-        if let Ok(body) = self.apply(mutations, None, bytes).map_err(|error| self.fail(error)) {
-            let (seq, record_bytes, keys) = (self.last_seq, self.log.record_bytes(body.len), SmallVec::new());
-            self.staged_bytes += record_bytes;
-            self.staged.push_back(Staged {
-                token: None,
-                seq,
-                body,
-                record_bytes,
-                payload_bytes: 0,
-                arriving: 0,
-                flush: Flush::BeforeRecord,
-                keys,
-            });
+        match self.apply(mutations, None) {
+            Ok(()) => self.push_staged(None, 0, 0, Flush::BeforeRecord),
+            Err(misfit) => self.fail_to_apply(misfit),
         }
         true
     }
 
     /// Whether the log has room for one more transaction and everything staged. A checkpoint cannot make it later,
     /// because it waits for what is staged.
+    #[inline]
     fn log_has_room(&self, body_bytes: usize) -> bool {
         let longest = self.log.record_bytes(self.body_bytes_max());
         self.log.replay_bytes() < REPLAY_BYTES_MAX
@@ -317,30 +258,28 @@ impl<D: Device> Engine<D> {
     }
 
     /// Applies and encodes the next transaction: its mutations, then the rest of a fast-path write.
-    fn apply(
-        &mut self,
-        mutations: &[Mutation],
-        fast_write: Option<(&Plan, &FastWrite)>,
-        encoded_bytes: usize,
-    ) -> Result<Body, StoreError> {
+    fn apply(&mut self, mutations: &[Mutation], fast_target: Option<&FastTarget>) -> Result<(), Misfit> {
         let seq = self.last_seq + 1;
-        // Never expected: the plan was made for exactly this state.
-        let failed = |misfit| match misfit {
-            Misfit::Store(error) => error,
-            Misfit::Contradiction(why) => {
-                StoreError::Damaged(crate::error::Damage::Record { seq, offset: 0, why })
-            }
-        };
-        let mut body = Body::new(self.spare.bodies.pop().unwrap_or_default(), encoded_bytes);
+        self.bodies.begin();
         for mutation in mutations {
-            body.put(mutation);
-            self.state.apply(mutation, seq).map_err(failed)?;
+            self.bodies.put(mutation, seq);
+            self.state.apply(mutation, seq)?;
         }
-        if let Some((plan, write)) = fast_write {
-            self.state.finish_fast_write(plan, write, &mut body.encoded).map_err(failed)?;
+        if let Some(target) = fast_target
+            && let Change::Fast(write) = &self.queue[0].change
+        {
+            self.state.finish_fast_write(target, write, &mut self.bodies.encoded)?;
         }
-        self.last_seq = seq;
-        Ok(body.finish())
+        Ok(())
+    }
+
+    /// Never expected: the plan was made for exactly this state.
+    #[cold]
+    fn fail_to_apply(&mut self, misfit: Misfit) {
+        self.fail(match misfit {
+            Misfit::Store(error) => error,
+            Misfit::Contradiction(why) => Damage::Record { seq: self.last_seq + 1, offset: 0, why }.into(),
+        });
     }
 
     pub(super) fn assert_invariants(&self) {
@@ -415,10 +354,10 @@ impl<D: Device> Engine<D> {
         }
         let early = Canary::RecordBeforeData.is_on();
         let mut count = 0;
-        let mut bytes = 0;
+        let (mut len, most) = (BodyLen::default(), self.body_bytes_max());
         let (mut unflushed, mut awaited) = (None, 0);
         for staged in &self.staged {
-            let is_over = count > 0 && bytes + staged.body.len > RECORD_BYTES_MAX.min(self.body_bytes_max());
+            let is_over = count > 0 && len.total + staged.len.total > most;
             awaited += if staged.arriving > 0 { staged.payload_bytes } else { 0 };
             let may_arrive =
                 early || staged.flush == Flush::WithRecord && (count == 0 || awaited <= AWAITED_BYTES_MAX);
@@ -428,7 +367,8 @@ impl<D: Device> Engine<D> {
             if staged.flush == Flush::BeforeRecord {
                 unflushed = Some(staged.seq);
             }
-            bytes += staged.body.len;
+            len.encoded += staged.len.encoded;
+            len.total += staged.len.total;
             count += 1;
         }
         if count == 0 {
@@ -440,7 +380,7 @@ impl<D: Device> Engine<D> {
             self.queue_io(Purpose::DataFlush, Io::Flush);
             return;
         }
-        self.record(count, bytes);
+        self.record(count, len);
     }
 
     pub(super) fn data_flushed(&mut self) {
@@ -454,38 +394,34 @@ impl<D: Device> Engine<D> {
     }
 
     /// Writes the first staged transactions as one record.
-    fn record(&mut self, count: usize, body_bytes: usize) {
-        let record_bytes = self.log.record_bytes(body_bytes);
-        let mut group = std::mem::take(&mut self.spare.group);
+    fn record(&mut self, count: usize, len: BodyLen) {
+        let record_bytes = self.log.record_bytes(len.total);
+        let mut group = Group { tokens: std::mem::take(&mut self.spare_tokens), ..Group::default() };
         let mut buf: AlignedBuf = self.pool.get(record_bytes as usize);
         buf.set_len(record_bytes as usize);
-        let mut at = HEADER_BYTES;
         let first_seq = self.staged[0].seq;
         group.last_seq = self.staged[count - 1].seq;
         let offset =
             self.log.append(record_bytes, group.last_seq).expect("room was made sure of when sequencing");
-        let (position, may_evict) = ((offset - self.superblock.log_offset) as usize, self.is_evicting());
-        for staged in self.staged.drain(..count) {
-            staged.body.copy_to(&mut buf[at..]);
+        let position = (offset - self.superblock.log_offset) as usize + HEADER_BYTES;
+        let (may_evict, (body, padding)) = (self.is_evicting(), buf[HEADER_BYTES..].split_at_mut(len.total));
+        self.bodies.move_to(len, body, |unit, seq, at| {
             if may_evict {
-                staged.body.each_block(|unit, within| {
-                    self.state.pending.logged(unit, staged.seq, (position + at + within) as u32)
-                });
+                self.state.pending.logged(unit, seq, (position + at) as u32);
             }
-            at += staged.body.len;
+        });
+        padding.fill(0);
+        for staged in self.staged.drain(..count) {
             self.staged_bytes -= staged.record_bytes;
-            group.tokens.extend(staged.token);
+            if let Some(token) = staged.token {
+                group.tokens.push(token);
+            }
             group.payload_bytes += staged.payload_bytes;
-            group.keys.extend(staged.keys);
             if staged.flush == Flush::WithRecord {
                 *group.before_flush.get_or_insert(1) += staged.arriving;
             }
-            if self.spare.bodies.len() < SPARE_MAX && staged.body.encoded.capacity() <= SPARE_LEN_MAX {
-                self.spare.bodies.push(staged.body.encoded);
-            }
         }
-        buf[at..].fill(0);
-        let header = self.log.header(first_seq, count as u32, &buf[HEADER_BYTES..at]);
+        let header = self.log.header(first_seq, count as u32, body);
         buf[..HEADER_BYTES].copy_from_slice(&header);
 
         self.counters.records += 1;
@@ -526,16 +462,8 @@ impl<D: Device> Engine<D> {
         self.queue_bytes -= group.payload_bytes;
         self.counters.transactions += group.tokens.len() as u64;
         self.counters.written_bytes += group.payload_bytes as u64;
-        // Usually no later transaction is sequenced yet.
-        if group.last_seq == self.last_seq {
-            self.unstable.clear();
-        }
-        for key in group.keys.drain(..) {
-            if !self.unstable.is_empty() {
-                self.unstable.durable(&key, group.last_seq);
-            }
-        }
+        self.unstable.durable(group.last_seq);
         self.events.extend(group.tokens.drain(..).map(|token| Event::Committed { token, result: Ok(()) }));
-        self.spare.group = Group { tokens: group.tokens, keys: group.keys, ..Group::default() };
+        self.spare_tokens = group.tokens;
     }
 }

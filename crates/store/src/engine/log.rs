@@ -62,7 +62,7 @@ impl Log {
 
     /// Size of a record with a body of this length, in bytes.
     pub fn record_bytes(&self, body: usize) -> u64 {
-        ((HEADER_BYTES + body) as u64).next_multiple_of(self.unit)
+        ((HEADER_BYTES + body) as u64 + self.unit - 1) & !(self.unit - 1)
     }
 
     /// Used and total bytes of the ring.

@@ -19,6 +19,7 @@
 
 mod attempt;
 mod audit;
+mod bodies;
 mod checkpoint;
 mod commit;
 mod conversion;
@@ -112,7 +113,8 @@ enum Purpose {
     },
     /// Flush of a record and the data that was written with it.
     RecordFlush,
-    WriteBack(crate::state::pending::Run),
+    /// Of these device blocks.
+    WriteBack(std::ops::Range<u64>),
     FastRead(usize),
     Reload,
     /// Reads the evicted block with this entry.
@@ -190,6 +192,7 @@ pub struct Engine<D: Device> {
     queue_bytes: usize,
     /// Sequenced transactions that are not in a record yet.
     staged: VecDeque<Staged>,
+    bodies: bodies::Bodies,
     /// Log space that the staged transactions need.
     staged_bytes: u64,
     /// Bytes being written to newly allocated blocks.
@@ -223,7 +226,8 @@ pub struct Engine<D: Device> {
     releases: u64,
     /// Whether this thread may sleep while a record is written.
     may_wait: bool,
-    spare: commit::Spare,
+    /// An empty list for the tokens of the next record.
+    spare_tokens: Vec<u64>,
     scrubs: BTreeMap<PgId, scrub::Scrub>,
     /// Unfinished moves, by the number of their read.
     moves: BTreeMap<u64, defrag::Move>,
@@ -256,6 +260,7 @@ impl<D: Device> Engine<D> {
     ///
     /// # Errors
     /// As [`Self::submit`].
+    #[inline]
     pub fn submit_change(&mut self, token: u64, change: Change) -> Result<(), SubmitError> {
         self.check()?;
         let payload_bytes = change.payload_bytes();
@@ -477,8 +482,9 @@ impl<D: Device> Engine<D> {
             },
             Purpose::WriteBack(due) => {
                 self.writebacks -= 1;
-                if self.wrote("write data", due.first().map_or(0, |due| due.unit * BLOCK_BYTES), result) {
-                    due.iter().for_each(|due| self.state.pending.written(due.unit, due.seq));
+                buf.into_iter().for_each(|buf| self.device.reuse(buf));
+                if self.wrote("write data", due.start * BLOCK_BYTES, result) {
+                    due.for_each(|unit| self.state.pending.written(unit));
                 }
             }
             Purpose::Sweep { number } => self.sweep_read(number, result.ok().and(buf)),
@@ -550,7 +556,7 @@ impl<D: Device> Engine<D> {
         for token in self.reads.take_tokens() {
             self.events.push(Event::Read { token, result: Err(ReadError::Store(poisoned.clone())) });
         }
-        self.queue_bytes = 0;
+        (self.queue_bytes, self.bodies) = Default::default();
         self.discards = Discards::default();
         self.backlog.clear();
         self.moves.clear();

@@ -126,7 +126,7 @@ impl<D: Device> Engine<D> {
 
     /// Range and header of a collection's journal; `None` if it never had one.
     pub fn journal(&self, pg: PgId) -> Option<JournalHead> {
-        self.state.journal(pg).cloned()
+        self.state.journal(pg)
     }
 
     /// Entries of a collection's journal from number `from` on, in order. Ends early once they exceed `bytes`

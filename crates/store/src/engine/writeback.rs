@@ -4,7 +4,7 @@ use super::{Engine, Purpose};
 use crate::canary::Canary;
 use crate::device::{Device, Io};
 use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX, WRITEBACK_DEPTH};
-use crate::state::pending::Run;
+use std::ops::Range;
 
 const RUN_MAX: usize = WRITEBACK_BYTES_MAX / BLOCK_BYTES as usize;
 /// Write-backs in flight to a hard disk. A read may wait for all of them.
@@ -43,23 +43,25 @@ impl<D: Device> Engine<D> {
                 None if is_in_background => self.state.pending.next_in_background(RUN_MAX, durable),
                 None => return,
             };
-            let Some(first) = due.first().map(|due| due.unit) else { return };
-            let offset = first * BLOCK_BYTES;
-            let buf = self.device.gather(offset, due.iter().map(|due| self.state.pending.content(due)));
+            if due.is_empty() {
+                return;
+            }
+            let offset = due.start * BLOCK_BYTES;
+            let buf = self.device.gather(offset, self.state.pending.due());
             self.counters.writeback_bytes += buf.len() as u64;
             self.writebacks += 1;
             self.queue_io(Purpose::WriteBack(due), Io::Write { offset, buf, durable: false });
         }
     }
 
-    fn next_for_checkpoint(&mut self, durable: u64) -> Option<Run> {
+    fn next_for_checkpoint(&mut self, durable: u64) -> Option<Range<u64>> {
         if self.state.pending.is_checkpoint_in_place() {
             return None;
         }
         let turn_blocks = self.checkpointing.turn_blocks.filter(|_| self.is_paced());
         let due = self.state.pending.next_for_checkpoint(turn_blocks.unwrap_or(RUN_MAX), durable);
         if let Some(blocks) = turn_blocks {
-            self.checkpointing.turn_blocks = Some(blocks - due.len());
+            self.checkpointing.turn_blocks = Some(blocks - (due.end - due.start) as usize);
         }
         (!due.is_empty()).then_some(due)
     }

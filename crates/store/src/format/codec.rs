@@ -99,6 +99,12 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
+/// A length or a count as a field.
+#[inline]
+pub fn len_field(len: usize) -> [u8; 4] {
+    (len as u32).to_le_bytes()
+}
+
 /// Appends little-endian fields to a buffer.
 pub trait Put {
     /// Appends a byte.
@@ -109,6 +115,8 @@ pub trait Put {
     fn put_u64(&mut self, value: u64);
     /// Appends a 32-bit length and the bytes.
     fn put_bytes(&mut self, value: &[u8]);
+    /// Appends fields of fixed length, at most 64 bytes together, with one check of the capacity.
+    fn put_fields<const N: usize>(&mut self, fields: [&[u8]; N]);
 }
 
 impl Put for Vec<u8> {
@@ -131,5 +139,15 @@ impl Put for Vec<u8> {
     fn put_bytes(&mut self, value: &[u8]) {
         self.put_u32(value.len() as u32);
         self.extend_from_slice(value);
+    }
+
+    #[inline(always)]
+    fn put_fields<const N: usize>(&mut self, fields: [&[u8]; N]) {
+        let (mut all, mut len) = ([0; 64], 0);
+        for field in fields {
+            all[len..len + field.len()].copy_from_slice(field);
+            len += field.len();
+        }
+        self.extend_from_slice(&all[..len]);
     }
 }

@@ -49,9 +49,12 @@ impl JournalHead {
 }
 
 /// Appends entries as a list.
-pub fn put_entries(entries: &[Bytes], out: &mut Vec<u8>) {
+#[inline(always)]
+pub fn put_entries(entries: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
     out.put_u32(entries.len() as u32);
-    entries.iter().for_each(|entry| out.put_bytes(entry));
+    for entry in entries {
+        out.put_bytes(entry.as_ref());
+    }
 }
 
 /// Reads a list of entries, of which the first has number `at`.
@@ -66,8 +69,8 @@ pub fn take_entries<T: FromIterator<Bytes>>(reader: &mut Reader, at: u64) -> Res
 }
 
 /// Encodes consecutive entries as a value of the index.
-pub fn encode_chunk(entries: &[Bytes]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(5 + entries.iter().map(|entry| 4 + entry.len()).sum::<usize>());
+pub fn encode_chunk(entries: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(5 + entries.iter().map(|entry| 4 + entry.as_ref().len()).sum::<usize>());
     out.put_u8(VERSION);
     put_entries(entries, &mut out);
     out

@@ -1,7 +1,7 @@
 //! Mutations: the effects of a transaction as the log stores them. They identify objects by key or number,
 //! and blocks by position.
 
-use super::codec::{Malformed, Put, Reader};
+use super::codec::{Malformed, Put, Reader, len_field};
 use super::journal::{put_entries, take_entries};
 use super::span::Span;
 use super::values::Head;
@@ -139,10 +139,7 @@ impl Mutation {
                 out.put_bytes(key);
             }
             Mutation::Map { nid, block, unit, crcs, payload } => {
-                out.put_u8(if payload.is_some() { 5 } else { 6 });
-                out.extend_from_slice([*nid, *block, *unit].map(u64::to_le_bytes).as_flattened());
-                out.put_u32(crcs.len() as u32);
-                crcs.iter().for_each(|crc| out.put_u32(*crc));
+                put_map(out, [*nid, *block, *unit], crcs, payload.is_some());
                 return payload.as_ref();
             }
             Mutation::Unmap { nid, block, count } => {
@@ -174,7 +171,9 @@ impl Mutation {
                 out.put_u8(11);
                 out.put_u64(*omap);
             }
-            Mutation::Journal(pg, change) => put_journal(out, pg, change),
+            Mutation::Journal(pg, JournalChange { header, first, end, at, entries }) => {
+                put_journal(out, pg, [*first, *end, *at], header, &entries[..]);
+            }
         }
         None
     }
@@ -247,21 +246,33 @@ impl Mutation {
 }
 
 /// Appends a [`Mutation::PutHead`].
+#[inline(always)]
 pub(crate) fn put_head(out: &mut Vec<u8>, key: &[u8], head: &Head) {
-    out.put_u8(3);
-    out.put_bytes(key);
+    out.put_fields([&[3], &len_field(key.len())]);
+    out.extend_from_slice(key);
     head.encode_with_len(out);
 }
 
-/// Appends a [`Mutation::Journal`].
+/// Appends a [`Mutation::Map`] with these `nid`, `block` and `unit`, without its payload.
+#[inline(always)]
+pub(crate) fn put_map(out: &mut Vec<u8>, numbers: [u64; 3], crcs: &[u32], has_payload: bool) {
+    let kind = if has_payload { 5 } else { 6 };
+    out.put_fields([&[kind], numbers.map(u64::to_le_bytes).as_flattened(), &len_field(crcs.len())]);
+    crcs.iter().for_each(|crc| out.put_u32(*crc));
+}
+
+/// Appends a [`Mutation::Journal`] with these `first`, `end` and `at`.
+#[inline(always)]
 pub(crate) fn put_journal(
     out: &mut Vec<u8>,
     pg: &PgId,
-    JournalChange { header, first, end, at, entries }: &JournalChange,
+    numbers: [u64; 3],
+    header: &[u8],
+    entries: &[impl AsRef<[u8]>],
 ) {
     put_pg(out, 12, pg);
-    out.extend_from_slice([*first, *end, *at].map(u64::to_le_bytes).as_flattened());
-    out.put_bytes(header);
+    out.put_fields([numbers.map(u64::to_le_bytes).as_flattened(), &len_field(header.len())]);
+    out.extend_from_slice(header);
     put_entries(entries, out);
 }
 
@@ -273,11 +284,9 @@ fn check_blocks(block: u64, count: u64) -> Result<(), Malformed> {
     }
 }
 
+#[inline(always)]
 fn put_pg(out: &mut Vec<u8>, kind: u8, pg: &PgId) {
-    out.put_u8(kind);
-    out.put_u64(pg.pool.0 as u64);
-    out.put_u32(pg.seed);
-    out.put_u8(ShardId::WHOLE.0);
+    out.put_fields([&[kind], &pg.pool.0.to_le_bytes(), &pg.seed.to_le_bytes(), &[ShardId::WHOLE.0]]);
 }
 
 fn take_pg(reader: &mut Reader) -> Result<PgId, Malformed> {

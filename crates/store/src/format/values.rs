@@ -1,6 +1,6 @@
 //! Values of the index: heads, shards and the checkpoint.
 
-use super::codec::{Malformed, Put, Reader};
+use super::codec::{Malformed, Put, Reader, len_field};
 use super::xattrs::Xattrs;
 use crate::limits::{OBJECT_BYTES_MAX, OMAP_VALUE_BYTES_MAX, SHARD_BLOCKS, UNITS_MAX};
 use bytes::Bytes;
@@ -37,6 +37,7 @@ impl Head {
     }
 
     /// Appends the length of the encoded head and the head itself, as [`Put::put_bytes`] would.
+    #[inline(always)]
     pub fn encode_with_len(&self, out: &mut Vec<u8>) {
         let at = out.len();
         out.put_u32(0);
@@ -45,10 +46,13 @@ impl Head {
         out[at..at + 4].copy_from_slice(&len.to_le_bytes());
     }
 
+    #[inline(always)]
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        out.put_u8(VERSION);
-        out.extend_from_slice([self.nid, self.size, self.omap].map(u64::to_le_bytes).as_flattened());
-        out.put_bytes(&self.omap_header);
+        let numbers = [self.nid, self.size, self.omap].map(u64::to_le_bytes);
+        out.put_fields([&[VERSION], numbers.as_flattened(), &len_field(self.omap_header.len())]);
+        if !self.omap_header.is_empty() {
+            out.extend_from_slice(&self.omap_header);
+        }
         self.xattrs.encode(out);
     }
 

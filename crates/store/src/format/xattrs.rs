@@ -7,12 +7,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
-/// Attributes in ascending order of their names. Clones share the bytes.
+/// Attributes in ascending order of their names.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Xattrs {
     count: u32,
     /// Name and value of each, with their lengths.
-    encoded: Bytes,
+    encoded: Box<[u8]>,
 }
 
 /// Splits a field with its length off the front of `rest`.
@@ -48,7 +48,7 @@ impl Xattrs {
     /// Names and values by name.
     pub fn to_map(&self) -> BTreeMap<String, Bytes> {
         let entry =
-            |(name, value)| (String::from_utf8_lossy(name).into_owned(), self.encoded.slice_ref(value));
+            |(name, value)| (String::from_utf8_lossy(name).into_owned(), Bytes::copy_from_slice(value));
         self.iter().map(entry).collect()
     }
 
@@ -74,30 +74,25 @@ impl Xattrs {
         out.finish()
     }
 
-    /// Positions of the values of two attributes in the encoded form, if they have these lengths.
-    pub(crate) fn places_for(&self, wanted: [(&str, usize); 2]) -> Option<[usize; 2]> {
-        let mut places = [None; 2];
-        for (own, value) in self.iter() {
-            for (place, (name, len)) in places.iter_mut().zip(wanted) {
-                if value.len() == len
-                    && own.len() == name.len()
-                    && own.iter().zip(name.bytes()).all(|(a, b)| *a == b)
-                {
-                    *place = Some(value.as_ptr().addr() - self.encoded.as_ptr().addr());
-                }
-            }
-        }
-        Some([places[0]?, places[1]?])
+    /// Positions of the values of two attributes in the encoded form, if they have these lengths. The names must be in
+    /// order.
+    #[inline]
+    pub(crate) fn places_for(&self, [first, second]: [(&str, usize); 2]) -> Option<[usize; 2]> {
+        let mut all = self.iter();
+        let mut place = |(name, len): (&str, usize)| {
+            // Names are too short for a call of `memcmp`.
+            let is_name =
+                |own: &[u8]| own.len() == name.len() && own.iter().zip(name.bytes()).all(|(a, b)| *a == b);
+            let (_, value) = all.find(|(own, _)| is_name(own))?;
+            (value.len() == len).then(|| value.as_ptr().addr() - self.encoded.as_ptr().addr())
+        };
+        Some([place(first)?, place(second)?])
     }
 
-    /// Replaces the values at positions of [`Self::places_for`]. The bytes are copied only if they are shared.
-    pub(crate) fn overwrite(&mut self, changes: [(usize, &[u8]); 2]) {
-        let mut encoded = Vec::from(std::mem::take(&mut self.encoded));
-        for (at, value) in changes {
-            encoded[at..][..value.len()].copy_from_slice(value);
-        }
-        // With spare capacity, each conversion would allocate.
-        self.encoded = encoded.into_boxed_slice().into();
+    /// Replaces the value at a position of [`Self::places_for`].
+    #[inline]
+    pub(crate) fn overwrite(&mut self, at: usize, value: &[u8]) {
+        self.encoded[at..at + value.len()].copy_from_slice(value);
     }
 
     /// These attributes without one of them; `None` if there is no such attribute.
@@ -112,6 +107,7 @@ impl Xattrs {
     }
 
     /// Appends number and attributes.
+    #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u32(self.count);
         out.extend_from_slice(&self.encoded);
@@ -132,7 +128,7 @@ impl Xattrs {
             }
             last = Some(name);
         }
-        Ok(Xattrs { count, encoded: all.slice(..all.len() - reader.left()) })
+        Ok(Xattrs { count, encoded: all[..all.len() - reader.left()].into() })
     }
 }
 

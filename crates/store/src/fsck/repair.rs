@@ -77,17 +77,17 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
     let mut buf = Vec::with_capacity(WRITEBACK_BYTES_MAX);
     loop {
         let due = state.pending.next_in_background(most, last_seq);
-        let Some(first) = due.first() else {
+        if due.is_empty() {
             if reload(&**device, superblock, &mut state, last_seq)? {
                 continue;
             }
             break;
-        };
+        }
         buf.clear();
-        due.iter().for_each(|due| buf.extend_from_slice(state.pending.content(due)));
-        let offset = first.unit * BLOCK_BYTES;
+        state.pending.due().for_each(|block| buf.extend_from_slice(block));
+        let offset = due.start * BLOCK_BYTES;
         device.write_at(offset, &buf).map_err(device_error("write data", offset))?;
-        due.iter().for_each(|due| state.pending.written(due.unit, due.seq));
+        due.for_each(|unit| state.pending.written(unit));
     }
     device.sync().map_err(flush_error)?;
     // A delta would bring back what the repair removes from its table.

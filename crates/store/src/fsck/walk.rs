@@ -429,7 +429,7 @@ impl Walker<'_> {
                 self.walk.orphan_journals.push(pg);
                 continue;
             }
-            let Some(mut left) = self.state.journal(pg).map(JournalHead::range) else { continue };
+            let Some(mut left) = self.state.journal(pg).as_ref().map(JournalHead::range) else { continue };
             while !left.is_empty() {
                 match self.state.journal_entries(pg, left.start, IO_BYTES_MAX) {
                     Ok(entries) => left.start += entries.len() as u64,

@@ -86,7 +86,7 @@ fn put(
     chunks: &mut Chunks<'_>,
     pg: PgId,
     first: u64,
-    entries: &[Bytes],
+    entries: &[impl AsRef<[u8]>],
     tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
     let (key, value) = (chunk_key(pg, first), encode_chunk(entries));
@@ -106,7 +106,7 @@ fn chunk_bytes(left: usize) -> usize {
 fn replace(
     chunks: &mut Chunks<'_>,
     pg: PgId,
-    (first, entries): (u64, &[Bytes]),
+    (first, entries): (u64, &[&[u8]]),
     head: &JournalHead,
     tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
@@ -117,7 +117,7 @@ fn replace(
     let mut rest = entries;
     while !rest.is_empty() {
         let (mut bytes, most) = (0, chunk_bytes(rest.iter().map(|entry| 4 + entry.len()).sum()));
-        let is_over = |entry: &Bytes| {
+        let is_over = |entry: &&[u8]| {
             bytes += 4 + entry.len();
             bytes > most
         };
@@ -144,12 +144,11 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
     }
     for (pg, JournalBatch { head, entries }) in &batch.journals {
         let pg = *pg;
-        let mut entries = entries.iter().peekable();
-        while let Some(&&(first, _)) = entries.peek() {
-            let run: Vec<Bytes> = (first..)
-                .map_while(|next| Some(entries.next_if(|(number, _)| *number == next)?.1.clone()))
-                .collect();
-            replace(&mut chunks, pg, (first, &run), head, tally)?;
+        let (numbers, entries): (Vec<u64>, Vec<&[u8]>) = entries.iter().unzip();
+        let mut done = 0;
+        for run in numbers.chunk_by(|a, b| a + 1 == *b) {
+            replace(&mut chunks, pg, (run[0], &entries[done..done + run.len()]), head, tally)?;
+            done += run.len();
         }
         let needed = if head.first == head.end {
             head.end

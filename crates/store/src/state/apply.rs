@@ -148,20 +148,25 @@ impl State {
         if self.has_extents {
             self.checksums.set(unit, crcs);
         }
-        let Some(payload) = payload else {
+        match payload {
+            Some(payload) => self.keep_logged(unit, crcs, payload, seq),
             // Earlier logged content of these blocks must not be written over the new data.
-            self.pending.free_run(unit, crcs.len() as u64);
-            return Ok(());
-        };
-        for ((content, crc), unit) in
-            payload.as_chunks::<{ BLOCK_BYTES as usize }>().0.iter().zip(crcs).zip(unit..)
-        {
-            self.pending.insert(unit, content, *crc, seq);
+            None => self.pending.free_run(unit, crcs.len() as u64),
         }
         Ok(())
     }
 
+    /// Keeps the logged content of adjacent units until it is in place.
+    #[inline(always)]
+    pub(super) fn keep_logged(&mut self, unit: u64, crcs: &[u32], payload: &[u8], seq: u64) {
+        let (blocks, _) = payload.as_chunks::<{ BLOCK_BYTES as usize }>();
+        for (at, (content, crc)) in blocks.iter().zip(crcs).enumerate() {
+            self.pending.insert(unit + at as u64, content, *crc, seq);
+        }
+    }
+
     /// Forgets what is known about units that get new content.
+    #[inline(always)]
     pub(super) fn forget_content(&mut self, unit: u64, count: u64) {
         while !self.damaged.is_empty()
             && let Some(&damaged) = self.damaged.range(unit..unit + count).next()

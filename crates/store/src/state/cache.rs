@@ -17,7 +17,7 @@ const LOOKS: usize = 64;
 /// still be there when it is applied.
 const RECENT: u64 = 16;
 /// With fewer, more keys would share a hint.
-const HINTS_PER_ENTRY: usize = 6;
+const HINTS_PER_ENTRY: usize = 3;
 
 /// Entries for their table, in order.
 type Changed<K, V> = Vec<(K, Option<Arc<V>>)>;
@@ -28,8 +28,8 @@ pub struct Cache<K, V> {
     entries: Slab<Entry<K, V>>,
     /// Place of each key in `entries`.
     places: BTreeMap<K, usize>,
-    /// Where [`Self::guess`] has found a key, by its hash. A wrong hint only costs a search.
-    hints: Vec<u32>,
+    /// Where [`Self::guess`] has found a key, by its hash: the last two. A wrong hint only costs a search.
+    hints: Vec<[u32; 2]>,
     /// Places of the entries changed since the last batch was taken.
     changed: Vec<usize>,
     /// Places of those that the batch that is being committed writes to the table.
@@ -121,24 +121,27 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     }
 
     /// As [`Self::find`] for an entry with a value, mostly without `search`. The place holds until the next insertion.
-    #[inline]
+    #[inline(always)]
     pub fn guess(
         &mut self,
         hash: u64,
-        is_key: impl FnOnce(&K) -> bool,
+        is_key: impl Fn(&K) -> bool,
         search: impl FnOnce(&BTreeMap<K, usize>) -> Option<&usize>,
     ) -> Option<(usize, &K, &Arc<V>)> {
         if self.hints.len() <= HINTS_PER_ENTRY * self.entries.len() {
-            self.hints = vec![0; (HINTS_PER_ENTRY * self.entries.len() + 1).next_power_of_two()];
+            self.hints = vec![[0; 2]; (HINTS_PER_ENTRY * self.entries.len() + 1).next_power_of_two()];
         }
         let at = (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize & (self.hints.len() - 1);
-        let hint = &mut self.hints[at];
-        if !self.entries.get(*hint as usize).is_some_and(|entry| is_key(&entry.key)) {
-            *hint = *search(&self.places)? as u32;
+        let hints = &mut self.hints[at];
+        let is_at = |place: u32| self.entries.get(place as usize).is_some_and(|entry| is_key(&entry.key));
+        if !is_at(hints[0]) {
+            let place = if is_at(hints[1]) { hints[1] } else { *search(&self.places)? as u32 };
+            *hints = [place, hints[0]];
         }
-        let entry = &mut self.entries[*hint as usize];
+        let place = hints[0] as usize;
+        let entry = &mut self.entries[place];
         entry.touch(&mut self.uses);
-        Some((*hint as usize, &entry.key, entry.value.as_ref()?))
+        Some((place, &entry.key, entry.value.as_ref()?))
     }
 
     /// Returns the value like [`Self::get`], but removes it from the cache, so that it can be changed in
@@ -160,6 +163,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     }
 
     /// Changes a cached value as [`Self::put`] would, unless `edit` returns `None`. Its cost must stay the same.
+    #[inline(always)]
     pub fn edit<T>(
         &mut self,
         place: usize,

@@ -59,7 +59,7 @@ impl CheckedBlocks {
     }
 
     /// Forgets blocks that get new content.
-    #[inline]
+    #[inline(always)]
     pub fn forget(&mut self, unit: u64, count: u64) {
         while !self.blocks.is_empty()
             && let Some((&unit, &(check, _))) = self.blocks.range(unit..unit + count).next()

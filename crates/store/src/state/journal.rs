@@ -2,29 +2,24 @@
 //! keeps the log of a placement group there. Adding an entry and removing old ones takes the same time however
 //! long the list is, and touches no index before the next checkpoint.
 
-use super::{Misfit, State};
+use super::{JournalEntries, Misfit, State};
 use crate::error::{Damage, StoreError};
+use crate::fast_write::JournalAppend;
 use crate::format::journal::JournalHead;
 use crate::index::JournalBatch;
 use crate::txn::JournalChange;
 use bytes::Bytes;
 use cairn_types::PgId;
-use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Entries with their numbers, in order.
-pub type JournalEntries = VecDeque<(u64, Bytes)>;
-
-fn find(entries: &JournalEntries, number: u64) -> Option<&Bytes> {
-    Some(&entries[entries.binary_search_by_key(&number, |(number, _)| *number).ok()?].1)
-}
-
 /// The journal of one collection.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    head: JournalHead,
+    /// Numbers of all entries.
+    range: Range<u64>,
+    header: Vec<u8>,
     /// Entries since the last batch was taken. They take precedence over all older ones.
     recent: JournalEntries,
     /// Entries in the batch that is being committed. The index does not have them yet.
@@ -52,8 +47,24 @@ impl JournalChange {
 }
 
 impl Journal {
-    fn range(&self) -> Range<u64> {
-        self.head.range()
+    fn head(&self) -> JournalHead {
+        JournalHead {
+            first: self.range.start,
+            end: self.range.end,
+            header: Bytes::copy_from_slice(&self.header),
+        }
+    }
+
+    /// Ends a change of so many bytes, whose entries may have continued the recent ones. Returns what it adds to the index.
+    #[inline]
+    fn changed(&mut self, range: Range<u64>, header: &[u8], bytes: usize, continues: bool) -> u64 {
+        // The header replaces the former one. A chunk's key is counted with its first entry, and with long ones.
+        let key_bytes = if continues && bytes < 4096 { 0 } else { 64 };
+        let added = key_bytes + bytes - header.len().min(self.header.len());
+        self.header.clear();
+        self.header.extend_from_slice(header);
+        (self.range, self.is_changed) = (range, true);
+        added as u64
     }
 }
 
@@ -61,14 +72,32 @@ impl State {
     /// Sets the journals of the last checkpoint.
     pub(super) fn load_journals(&mut self) -> Result<(), StoreError> {
         for (pg, head) in self.snapshot.journals()? {
-            self.journals.insert(pg, Journal { head, ..Journal::default() });
+            self.journals.insert(
+                pg,
+                Journal { range: head.range(), header: head.header.to_vec(), ..Journal::default() },
+            );
         }
         Ok(())
     }
 
     /// Numbers of a collection's journal entries.
     pub(super) fn journal_range(&self, pg: PgId) -> Range<u64> {
-        self.journals.get(&pg).map_or(0..0, Journal::range)
+        self.journals.get(&pg).map_or(0..0, |journal| journal.range.clone())
+    }
+
+    #[inline]
+    pub(super) fn may_append(&self, pg: PgId, append: &JournalAppend) -> bool {
+        self.journals.get(&pg).is_some_and(|journal| journal.range == (append.first..append.at))
+    }
+
+    /// As [`Self::change_journal`], after [`Self::may_append`].
+    #[inline(always)]
+    pub(super) fn append_to_journal(&mut self, pg: PgId, append: &JournalAppend) {
+        let journal = self.journals.get_mut(&pg).expect("the write was planned with it");
+        let ((header, entry), continues) = (append.header_and_entry(), journal.recent.is_next(append.at));
+        journal.recent.push(append.at, entry);
+        self.added_bytes += journal.changed(append.first..append.at + 1, header, append.bytes(), continues);
+        self.journal_changes += 1;
     }
 
     pub(super) fn change_journal(&mut self, pg: PgId, change: &JournalChange) -> Result<(), Misfit> {
@@ -81,29 +110,24 @@ impl State {
                 ));
             }
         };
-        if !change.fits(&journal.range()) {
+        if !change.fits(&journal.range) {
             return Err(Misfit::Contradiction("it leaves a gap in a journal"));
         }
         let recent = &mut journal.recent;
-        while recent.pop_front_if(|(number, _)| *number < change.first).is_some() {}
-        let continues =
-            change.at <= change.end && recent.back().is_some_and(|(last, _)| last + 1 == change.at);
-        if !continues {
-            recent.retain(|(number, _)| *number < change.end && !change.numbers().contains(number));
+        recent.drop_before(change.first);
+        let continues = change.at <= change.end && recent.is_next(change.at);
+        let new = (change.at..).zip(change.entries.iter().map(|entry| &entry[..]));
+        if continues {
+            new.for_each(|(number, entry)| recent.push(number, entry));
+        } else {
+            let before = recent.iter().filter(|(number, _)| *number < change.at.min(change.end));
+            let after =
+                recent.iter().filter(|(number, _)| (change.numbers().end..change.end).contains(number));
+            *recent = before.chain(new).chain(after).collect();
         }
-        (change.at..)
-            .zip(&change.entries)
-            .for_each(|(number, entry)| recent.push_back((number, entry.clone())));
-        if !continues {
-            recent.make_contiguous().sort_by_key(|(number, _)| *number);
-        }
-        // The header replaces the former one. A chunk's key is counted with its first entry, and with long ones.
-        let bytes = change.bytes();
-        let key_bytes = if continues && bytes < 4096 { 0 } else { 64 };
-        self.added_bytes += (key_bytes + bytes - change.header.len().min(journal.head.header.len())) as u64;
+        self.added_bytes +=
+            journal.changed(change.first..change.end, &change.header, change.bytes(), continues);
         self.journal_changes += change.entries.len();
-        journal.head = JournalHead { first: change.first, end: change.end, header: change.header.clone() };
-        journal.is_changed = true;
         Ok(())
     }
 
@@ -118,13 +142,12 @@ impl State {
         let changed = self.journals.iter_mut().filter(|(_, journal)| journal.is_changed);
         let take = |(pg, journal): (&PgId, &mut Journal)| {
             journal.is_changed = false;
-            // It would keep the buffer that it shares with entries.
-            journal.head.header = Bytes::copy_from_slice(&journal.head.header);
             journal.committing = Arc::new(mem::take(&mut journal.recent));
-            let (head, entries) = (journal.head.clone(), Arc::clone(&journal.committing));
-            (*pg, JournalBatch { head, entries })
+            (*pg, JournalBatch { head: journal.head(), entries: Arc::clone(&journal.committing) })
         };
-        changed.map(take).collect()
+        let mut batches: Vec<_> = changed.map(take).collect();
+        batches.sort_by_key(|(pg, _)| *pg);
+        batches
     }
 
     pub(super) fn journals_committed(&mut self) {
@@ -132,8 +155,8 @@ impl State {
     }
 
     /// Range and header of a collection's journal; `None` if it never had one.
-    pub fn journal(&self, pg: PgId) -> Option<&JournalHead> {
-        self.journals.get(&pg).map(|journal| &journal.head)
+    pub fn journal(&self, pg: PgId) -> Option<JournalHead> {
+        self.journals.get(&pg).map(Journal::head)
     }
 
     /// Entries from number `from` on, in order. Ends early once they exceed `bytes` in total, but not before
@@ -143,10 +166,10 @@ impl State {
         let mut found: Vec<Bytes> = Vec::new();
         let mut total = 0;
         let mut chunk = (0, Vec::new());
-        for number in from.max(journal.head.first)..journal.head.end {
-            let in_memory = find(&journal.recent, number).or_else(|| find(&journal.committing, number));
+        for number in from.max(journal.range.start)..journal.range.end {
+            let in_memory = journal.recent.get(number).or_else(|| journal.committing.get(number));
             let entry = match in_memory {
-                Some(entry) => entry.clone(),
+                Some(entry) => Bytes::copy_from_slice(entry),
                 None => {
                     let in_chunk = |(first, entries): &(u64, Vec<Bytes>)| {
                         entries.get(number.checked_sub(*first)? as usize).cloned()

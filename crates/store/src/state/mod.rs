@@ -15,6 +15,7 @@ mod family;
 mod fast_path;
 mod frames;
 mod journal;
+mod journal_entries;
 mod locate;
 pub mod pending;
 mod plan;
@@ -26,7 +27,8 @@ mod spans;
 mod walk;
 
 pub use apply::{Freed, Misfit};
-pub use journal::JournalEntries;
+pub use fast_path::FastTarget;
+pub use journal_entries::JournalEntries;
 pub use locate::Located;
 pub use plan::{Plan, PlanError, RESERVE_BLOCKS};
 pub use read_cache::ReadCache;
@@ -48,6 +50,7 @@ use bytes::Bytes;
 use cache::Cache;
 use cairn_types::PgId;
 use pending::Pending;
+use rustc_hash::FxHashMap;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::mem;
@@ -119,7 +122,7 @@ pub struct State {
     /// milliseconds.
     spent_omap: btree_map::IntoIter<(u64, Bytes), Option<Bytes>>,
     dropped_omaps: Vec<u64>,
-    journals: BTreeMap<PgId, journal::Journal>,
+    journals: FxHashMap<PgId, journal::Journal>,
     dropped_journals: Vec<PgId>,
     /// Number of journal entries added since the last batch was taken.
     journal_changes: usize,
@@ -220,7 +223,7 @@ impl State {
             committing_omap: Arc::default(),
             spent_omap: btree_map::IntoIter::default(),
             dropped_omaps: Vec::new(),
-            journals: BTreeMap::new(),
+            journals: FxHashMap::default(),
             dropped_journals: Vec::new(),
             journal_changes: 0,
             refs: BTreeMap::new(),
@@ -293,6 +296,7 @@ impl State {
     }
 
     /// An object's place in the cache, its key and its head, if it exists and needs no lookup in the index.
+    #[inline(always)]
     pub fn cached_head(
         &mut self,
         pg: PgId,
@@ -301,6 +305,7 @@ impl State {
         let pg = self.span(pg).key_pg(pg, object.hash);
         self.heads.guess(
             object.hash.into(),
+            #[inline(always)]
             |key| crate::key::is_key_of(key, pg, object),
             |places| places.get(&crate::key::object_key_buf(pg, object)[..]),
         )

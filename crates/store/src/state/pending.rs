@@ -11,9 +11,9 @@ use super::frames::Frames;
 use crate::format::evicted;
 use crate::limits::BLOCK_BYTES;
 use rustc_hash::FxHashMap;
-use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
+use std::ops::Range;
 
 /// One version of a block's content.
 #[derive(Clone, Copy, Debug)]
@@ -36,19 +36,6 @@ struct Block {
     needed: bool,
 }
 
-/// A version to write in place now.
-#[derive(Clone, Debug)]
-pub struct Due {
-    /// Device block.
-    pub unit: u64,
-    frame: u32,
-    /// Transaction that wrote the version.
-    pub seq: u64,
-}
-
-/// Adjacent versions for one write.
-pub type Run = SmallVec<Due, 3>;
-
 /// All blocks that are not in place yet, by device block.
 #[derive(Debug, Default)]
 pub struct Pending {
@@ -63,6 +50,8 @@ pub struct Pending {
     queue: VecDeque<u64>,
     /// Blocks that background write-back visits in this round, the next one last.
     sweep: Vec<u64>,
+    /// Frames of the versions that were last chosen for a write.
+    due: Vec<u32>,
     /// Versions that got a record since the last eviction or checkpoint: device block, transaction, position in the ring.
     logged: Vec<(u64, u64, u32)>,
     evicted: Evicted,
@@ -78,12 +67,14 @@ impl Pending {
         Some(self.frames.get(self.blocks.get(&unit)?.current?.frame))
     }
 
-    /// Content of a version that has just become due.
-    pub fn content(&self, due: &Due) -> &[u8] {
-        self.frames.get(due.frame)
+    /// Content of the blocks that have just been chosen for a write.
+    #[inline]
+    pub fn due(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.due.iter().map(|frame| self.frames.get(*frame))
     }
 
     /// Sets the content of a block, as written by transaction `seq`.
+    #[inline]
     pub fn insert(&mut self, unit: u64, content: &[u8], crc: u32, seq: u64) {
         self.evicted.remove(unit);
         self.keep(unit, content, crc, seq);
@@ -116,13 +107,14 @@ impl Pending {
     }
 
     /// Handles the completion of a write-back.
-    pub fn written(&mut self, unit: u64, seq: u64) {
+    #[inline]
+    pub fn written(&mut self, unit: u64) {
         self.end_version(unit, |block| {
-            debug_assert_eq!(block.writing, Some(seq));
-            block.writing = None;
-            [&mut block.kept, &mut block.current]
-                .into_iter()
-                .find_map(|version| version.take_if(|it| it.seq == seq))
+            let seq = block.writing.take().expect("the write has begun");
+            block
+                .kept
+                .take_if(|kept| kept.seq == seq)
+                .or_else(|| block.current.take_if(|current| current.seq == seq))
         });
     }
 
@@ -146,7 +138,8 @@ impl Pending {
     #[inline]
     fn release_if_empty(&mut self) {
         if self.is_empty() {
-            (self.blocks, self.frames, self.sweep, self.logged) = Default::default();
+            // The table stays: it takes a fiftieth of the frames' memory, and each round would grow it again.
+            (self.frames, self.sweep, self.logged) = Default::default();
         }
     }
 
@@ -155,12 +148,13 @@ impl Pending {
         debug_assert!(self.cut.is_none() && self.needed == 0);
         self.cut = Some(cut);
         self.logged.clear();
-        for block in self.blocks.values_mut() {
+        let mut units = Vec::with_capacity(self.blocks.len());
+        for (unit, block) in &mut self.blocks {
             block.needed = true;
+            units.push(*unit);
         }
-        self.needed = self.blocks.len();
-        self.queue = self.blocks.keys().copied().collect();
-        self.queue.make_contiguous().sort_unstable();
+        units.sort_unstable();
+        (self.needed, self.queue) = (units.len(), units.into());
     }
 
     /// Ends the checkpoint, after its index is durable.
@@ -173,58 +167,52 @@ impl Pending {
         self.needed == 0
     }
 
-    /// The next adjacent versions that the running checkpoint needs in place, at most `most`. Their
+    /// The next adjacent blocks that the running checkpoint needs in place, at most `most`. Their
     /// transactions must be durable, that is at most `durable`. They count as being written.
-    pub fn next_for_checkpoint(&mut self, most: usize, durable: u64) -> Run {
-        let mut due = Run::new();
+    #[inline]
+    pub fn next_for_checkpoint(&mut self, most: usize, durable: u64) -> Range<u64> {
+        let (newest, mut end) = (durable.min(self.cut.unwrap_or(0)), 0);
+        self.due.clear();
         for _ in 0..self.queue.len() {
-            let Some(&unit) = self.queue.front() else { break };
-            if due.len() == most || due.last().is_some_and(|last| last.unit + 1 != unit) {
-                break;
-            }
+            let fits = |unit: &mut u64| self.due.len() < most && (self.due.is_empty() || *unit == end);
+            let Some(unit) = self.queue.pop_front_if(fits) else { break };
             // Background write-back may have written it already.
-            if let Some(block) = self.blocks.get_mut(&unit).filter(|block| block.needed) {
-                match block.begin_write(unit, durable.min(self.cut.unwrap_or(0))) {
-                    Some(version) => due.push(version),
-                    // An older version is in flight, or the log is not durable that far.
-                    None => self.queue.push_back(unit),
+            let Some(block) = self.blocks.get_mut(&unit).filter(|block| block.needed) else { continue };
+            match block.begin_write(newest) {
+                Some(frame) => {
+                    self.due.push(frame);
+                    end = unit + 1;
                 }
+                // An older version is in flight, or the log is not durable that far.
+                None => self.queue.push_back(unit),
             }
-            self.queue.pop_front();
         }
-        due
+        end - self.due.len() as u64..end
     }
 
     /// As [`Self::next_for_checkpoint`], for any blocks. It goes through them in rounds, in the order of the device.
-    pub fn next_in_background(&mut self, most: usize, durable: u64) -> Run {
-        loop {
+    pub fn next_in_background(&mut self, most: usize, durable: u64) -> Range<u64> {
+        let mut end = 0;
+        self.due.clear();
+        while self.due.is_empty() {
             if self.sweep.is_empty() {
-                self.sweep.extend(
-                    self.blocks
-                        .iter()
-                        .filter(|(_, block)| block.writable(durable).is_some())
-                        .map(|(unit, _)| unit),
-                );
+                let writable = self.blocks.iter().filter(|(_, block)| block.writable(durable).is_some());
+                self.sweep.extend(writable.map(|(unit, _)| unit));
                 self.sweep.sort_unstable_by(|a, b| b.cmp(a));
             }
             if self.sweep.is_empty() {
-                return Run::new();
+                break;
             }
-            let mut due = Run::new();
-            while due.len() < most
-                && let Some(unit) =
-                    self.sweep.pop_if(|unit| due.last().is_none_or(|last| last.unit + 1 == *unit))
+            while self.due.len() < most
+                && let Some(unit) = self.sweep.pop_if(|unit| self.due.is_empty() || *unit == end)
             {
-                if let Some(one) =
-                    self.blocks.get_mut(&unit).and_then(|block| block.begin_write(unit, durable))
-                {
-                    due.push(one);
+                if let Some(frame) = self.blocks.get_mut(&unit).and_then(|block| block.begin_write(durable)) {
+                    self.due.push(frame);
+                    end = unit + 1;
                 }
             }
-            if !due.is_empty() {
-                return due;
-            }
         }
+        end - self.due.len() as u64..end
     }
 
     /// Payload held in memory, in bytes.
@@ -311,10 +299,11 @@ impl Block {
         self.kept.or(self.current).filter(|version| self.writing.is_none() && version.seq <= newest)
     }
 
-    fn begin_write(&mut self, unit: u64, newest: u64) -> Option<Due> {
+    /// Returns the frame to write.
+    fn begin_write(&mut self, newest: u64) -> Option<u32> {
         let Version { frame, seq, .. } = self.writable(newest)?;
         self.writing = Some(seq);
-        Some(Due { unit, frame, seq })
+        Some(frame)
     }
 
     fn is_needed(&self, cut: Option<u64>) -> bool {
@@ -354,10 +343,10 @@ mod tests {
         pending.free(7);
         assert_eq!(pending.get(7), None);
         assert!(!pending.is_checkpoint_in_place());
-        let due = pending.next_for_checkpoint(8, 3);
-        assert_eq!((due.len(), due[0].seq), (1, 1));
+        assert_eq!(pending.next_for_checkpoint(8, 3), 7..8);
+        assert!(pending.due().eq([&block(1)[..]]));
         assert!(!pending.is_checkpoint_in_place());
-        pending.written(7, 1);
+        pending.written(7);
         assert!(pending.is_checkpoint_in_place() && pending.blocks.is_empty());
         assert_eq!(pending.bytes(), 0);
     }
@@ -367,12 +356,13 @@ mod tests {
         let mut pending = Pending::default();
         pending.insert(7, &block(1), 0, 1);
         assert!(pending.next_in_background(8, 0).is_empty());
-        assert_eq!(pending.next_in_background(8, 1).len(), 1);
+        assert_eq!(pending.next_in_background(8, 1), 7..8);
         pending.insert(7, &block(2), 0, 2);
         assert!(pending.next_in_background(8, 2).is_empty());
-        pending.written(7, 1);
+        pending.written(7);
         assert_eq!(pending.get(7), Some(&block(2)[..]));
-        assert_eq!(pending.next_in_background(8, 2)[0].seq, 2);
+        assert_eq!(pending.next_in_background(8, 2), 7..8);
+        assert!(pending.due().eq([&block(2)[..]]));
         assert_eq!(pending.bytes(), BLOCK_BYTES as usize);
     }
 }

@@ -63,8 +63,6 @@ pub struct Plan {
     pub logged_bytes: usize,
     /// Whether a block gets a wrong checksum on purpose.
     pub spoils: bool,
-    /// For a fast-path write: the place of its head in the cache, and those of its attributes in the head.
-    pub(super) places: (usize, [usize; 2]),
     /// Reserved blocks, which are released if the plan is not carried out.
     pub(super) reserved: Vec<Run>,
 }

@@ -16,7 +16,11 @@ pub struct Copying {
 
 impl State {
     /// Ends the copies that a change of blocks makes outdated.
+    #[inline(always)]
     pub(super) fn outdate_copies(&mut self, nid: u64, block: u64, count: u64) {
+        if self.copying.is_empty() {
+            return;
+        }
         let is_apart = |blocks: &Range<u64>| blocks.end <= block || block + count <= blocks.start;
         self.copying.retain(|_, copy| copy.nid != nid || is_apart(&copy.blocks));
     }

@@ -9,7 +9,7 @@ use cairn_store::device::sim::{
 use cairn_store::device::{Wait, Waker};
 use cairn_store::engine::runner::Inline;
 use cairn_store::{
-    Change, CreateOptions, Edit, Engine, Event, FastWrite, JournalChange, LocalStore, Op, OpenOptions,
+    Change, CreateOptions, Edit, Engine, Event, FastWrite, JournalAppend, LocalStore, Op, OpenOptions,
     ReadError, ReadRequest, Transaction,
 };
 use cairn_types::Level;
@@ -112,12 +112,12 @@ fn history(seed: u64, form: fn(FastWrite) -> Change) -> Vec<u8> {
             checksums: is_whole.then(|| data.chunks(BLOCK).map(crc32fast::hash).collect()),
             data,
             xattrs: ["_", "v"].map(|name| (name, value[..].into())),
-            journal: JournalChange {
-                header: value.clone(),
+            // The fast path declines those that drop entries.
+            journal: JournalAppend {
                 first: at / 50 * 50,
-                end: at + 1,
                 at,
-                entries: [value].into(),
+                values: value.repeat(2)[..].into(),
+                header_len: 5,
             },
         };
         rig.engine.submit_change(0, form(write)).unwrap();
