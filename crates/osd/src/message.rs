@@ -117,14 +117,13 @@ impl PeerWrite {
         coded: Option<std::sync::Arc<cairn_coding::Coded>>,
     ) -> Result<PeerMessage, PeerMessageError> {
         let PeerWrite { seq, header } = self;
-        let is_text = |name: &[u8]| name.is_empty() || name.is_ascii() || str::from_utf8(name).is_ok();
         let why = match frame.payload().segments() {
             _ if header.order.version <= header.order.follows
                 || header.order.version.version > COUNTER_MAX =>
             {
                 "its entries are not in order"
             }
-            _ if !is_text(&header.namespace) || !is_text(&header.name) => {
+            _ if !header.namespace.is_text() || !header.name.is_text() => {
                 "it names an object that the group cannot have"
             }
             [data] if header.fits(data, RECORD_BYTES_MAX) => {

@@ -12,7 +12,6 @@ use crate::{
 use cairn_core::Now;
 use cairn_types::{Epoch, OsdId};
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 /// Place of a write in the history of its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -70,6 +69,12 @@ impl Pg {
             && !self.past_dirty
     }
 
+    /// Enters the operations of the fast path into the queues of their objects, where the general path looks for them.
+    pub(crate) fn adopt_fast_ops(&mut self) {
+        self.ops.adopt_fast_reads();
+        self.adopt_fast_writes();
+    }
+
     #[inline(always)]
     fn allows_fast_path_at(&mut self, now: Now) -> bool {
         debug_assert!(
@@ -121,6 +126,7 @@ impl Pg {
     }
 
     /// The place that a new write would get at once. Resends, and writes that trim the log, get none.
+    #[inline]
     pub fn order_fast_write(&mut self, now: Now, op: &ClientOp, stored_version: Version) -> Option<Order> {
         let (follows, trim_to) = (self.log.head(), self.log.tail());
         let allows_fast_path = self.allows_fast_path_at(now)
@@ -146,15 +152,14 @@ impl Pg {
 
     /// Logs the write that was just ordered. The caller sends it to all [`Pg::replicas`], and stores it with
     /// [`Pg::info`].
+    #[inline]
     pub fn log_fast_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
-        let mut waiting = SmallVec::from([self.whoami]);
-        self.replicas().for_each(|osd| waiting.push(osd));
-        let versions = entry.version..=entry.version;
-        self.await_copies(id, (&entry.object, entry.reach()), versions, waiting, entry.result.clone());
+        self.await_copies_of_fast_write(id, entry);
         self.append_fast_write(entry, OnDurable::Committed(entry.version))
     }
 
     /// Whether this replica would only log and store a write of its primary.
+    #[inline]
     pub fn accepts_fast_write(
         &mut self,
         now: Now,
@@ -174,6 +179,7 @@ impl Pg {
     }
 
     /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].
+    #[inline]
     pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: &LogEntry) -> PersistToken {
         self.heard_committed(order.committed_to);
         self.append_fast_write(entry, OnDurable::Reply(from, entry.version))
@@ -182,20 +188,19 @@ impl Pg {
     #[inline(always)]
     fn append_fast_write(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
         self.log.append(entry.clone());
-        self.begin_transaction(SmallVec::from([then]))
+        self.begin_transaction(Some(then))
     }
 
     /// As [`crate::Event::Persisted`], if the transaction is the oldest one and only a write.
     #[inline(always)]
     pub fn end_fast_write(&mut self, now: Now, token: PersistToken) -> Option<Stored> {
         self.allows_fast_path_at(now).then_some(())?;
-        let (_, after) = self
-            .after_persist
-            .front()
-            .filter(|(first, after)| *first == token && after.interval == self.interval())?;
-        let stored = match after.then[..] {
-            [OnDurable::Reply(to, version)] => Stored::Reply(to, self.epoch_needed_by(to), version),
-            [OnDurable::Committed(version)] => Stored::Confirm(version),
+        let is_alone = self.after_persist.get(1).is_none_or(|next| next.token != token);
+        let after = self.after_persist.front()?;
+        (is_alone && after.token == token && after.interval == self.interval()).then_some(())?;
+        let stored = match after.then {
+            Some(OnDurable::Reply(to, version)) => Stored::Reply(to, self.epoch_needed_by(to), version),
+            Some(OnDurable::Committed(version)) => Stored::Confirm(version),
             _ => return None,
         };
         self.after_persist.pop_front();
@@ -203,6 +208,7 @@ impl Pg {
     }
 
     /// Whether a [`crate::Body::RepOpReply`] of this epoch may go to [`Pg::confirm_fast_writes`].
+    #[inline]
     pub fn accepts_fast_reply(&mut self, now: Now, epoch: Epoch) -> bool {
         self.allows_fast_path_at(now) && (self.interval()..=self.epoch()).contains(&epoch)
     }
@@ -214,6 +220,7 @@ impl Pg {
         self.committed(copy, version);
         let has_waiters = self.ops.has_ready();
         if has_waiters {
+            self.adopt_fast_writes();
             self.pump_ops();
         }
         std::mem::swap(&mut self.out, effects);

@@ -157,7 +157,7 @@ pub struct Pg {
     waiting_for_map: VecDeque<(OsdId, Message)>,
     next_token: u64,
     /// Actions that wait for transactions, in the order of these.
-    after_persist: VecDeque<(PersistToken, After)>,
+    after_persist: VecDeque<After>,
     last_report: Option<LastReport>,
     /// Whether operations may take the fast path. Each event of the general path computes it.
     allows_fast_path: bool,
@@ -174,11 +174,13 @@ struct LastReport {
     unfound: usize,
 }
 
-/// Actions that wait for a transaction, and their interval. In a later one they are void.
-#[derive(Clone, Debug, Default)]
+/// A transaction that is not durable yet, with an action that waits for it. Further actions follow as further items.
+#[derive(Clone, Debug)]
 struct After {
+    token: PersistToken,
+    /// In a later one the action is void.
     interval: Epoch,
-    then: SmallVec<OnDurable, 1>,
+    then: Option<OnDurable>,
 }
 
 /// Action to take when a transaction is durable.
@@ -237,7 +239,7 @@ impl Core for Pg {
             return;
         }
         std::mem::swap(&mut self.out, effects);
-        self.ops.adopt_fast_reads();
+        self.adopt_fast_ops();
         match event {
             Event::Map(map) => self.on_map(map),
             Event::ActOnMap => self.on_act_on_map(),
@@ -469,8 +471,10 @@ impl Pg {
 
     fn when_durable(&mut self, then: OnDurable) {
         let interval = self.interval();
-        match self.after_persist.back_mut() {
-            Some((_, last)) if last.interval == interval => last.then.push(then),
+        match self.after_persist.back() {
+            Some(last) if last.interval == interval => {
+                self.after_persist.push_back(After { token: last.token, interval, then: Some(then) });
+            }
             Some(_) => self.persist(Draft { then: SmallVec::from([then]), ..Draft::default() }),
             None => self.act(then),
         }
@@ -493,7 +497,9 @@ impl Pg {
     fn persist(&mut self, draft: Draft) {
         let Draft { objects, log, requests, missing, then } = draft;
         self.recovery.deltas.will_change(&objects);
-        let token = self.begin_transaction(then);
+        let mut actions = then.into_iter();
+        let token = self.begin_transaction(actions.next());
+        actions.for_each(|then| self.when_durable(then));
         let reach = log.append.last().filter(|_| objects.len() == 1).and_then(LogEntry::reach);
         self.void_replica_reads(token, (&objects, reach), !missing.is_empty());
         let past_intervals = std::mem::take(&mut self.past_dirty).then(|| self.past.clone());
@@ -510,7 +516,8 @@ impl Pg {
     }
 
     /// Brings the info up to date for a new transaction.
-    fn begin_transaction(&mut self, then: SmallVec<OnDurable, 1>) -> PersistToken {
+    #[inline(always)]
+    fn begin_transaction(&mut self, then: Option<OnDurable>) -> PersistToken {
         self.info.last_update = self.log.head();
         self.info.log_tail = self.log.tail();
         self.info.tally = self.log.tally();
@@ -520,7 +527,7 @@ impl Pg {
         };
         self.next_token += 1;
         let token = PersistToken(self.next_token);
-        self.after_persist.push_back((token, After { interval: self.interval(), then }));
+        self.after_persist.push_back(After { token, interval: self.interval(), then });
         token
     }
 
@@ -533,13 +540,15 @@ impl Pg {
         // Otherwise writes would be acknowledged that no store has.
         assert!(token.0 <= self.next_token, "{}: {token:?} is durable before it exists", self.info.pgid);
         // Transactions become durable in order, so all older ones are durable, too.
-        while let Some((_, After { interval, then })) =
-            self.after_persist.pop_front_if(|(first, _)| *first <= token)
+        while let Some(first) =
+            self.after_persist.front().map(|after| after.token).filter(|first| *first <= token)
         {
-            if interval != self.interval() {
-                continue;
-            }
-            then.into_iter().for_each(|then| self.act(then));
+            // An action must not find its own transaction unfinished.
+            let count = self.after_persist.iter().take_while(|after| after.token == first).count();
+            let interval = self.interval();
+            let ended = self.after_persist.drain(..count).filter(|after| after.interval == interval);
+            let actions: SmallVec<OnDurable, 1> = ended.filter_map(|after| after.then).collect();
+            actions.into_iter().for_each(|then| self.act(then));
         }
     }
 
@@ -808,7 +817,7 @@ impl Pg {
             "the primary of {pgid} acts as a replica"
         );
         debug_assert!(
-            self.after_persist.iter().is_sorted_by_key(|(token, _)| token.0),
+            self.after_persist.iter().is_sorted_by_key(|after| after.token.0),
             "{pgid} awaits its transactions out of order"
         );
     }

@@ -271,6 +271,7 @@ impl PgLog {
     }
 
     /// Index of the first entry that is not older than `version`.
+    #[inline]
     fn position(&self, version: Version) -> usize {
         // Versions rarely skip a number, so there is nothing to search.
         let first = self.entries.front().map_or(0, |entry| entry.version.version);
@@ -313,6 +314,7 @@ impl PgLog {
         self.newest_of(object).map(LogEntry::leaves)
     }
 
+    #[inline]
     pub fn append(&mut self, entry: LogEntry) {
         assert!(entry.version > self.head, "entry {} after head {}", entry.version, self.head);
         self.head = entry.version;
@@ -340,6 +342,7 @@ impl PgLog {
 
     /// Newest entry to drop if the log exceeds `entries` by enough to be worth trimming, or exceeds `bytes`;
     /// `None` otherwise.
+    #[inline]
     pub(crate) fn trim_point(&self, entries: usize, bytes: usize) -> Option<Version> {
         let is_over =
             self.entries.len() > entries + (entries / 16).min(TRIM_TOGETHER) || self.weight_bytes > bytes;
@@ -373,10 +376,9 @@ impl PgLog {
             if !is_swept && self.objects.get(&entry.object) == Some(&entry.version) {
                 self.objects.remove(&entry.object);
             }
-            if let Some(request) = entry.request {
-                self.requests.remove(&request, entry.version);
-            }
         }
+        self.requests
+            .remove(self.entries.range(..count).filter_map(|entry| Some((entry.request?, entry.version))));
         self.entries.drain(..count);
     }
 

@@ -133,9 +133,12 @@ impl Ops {
     }
 
     /// Whether no other operation on its object would make a new one wait.
+    #[inline]
     pub fn is_free_for(&self, op: &ClientOp, replication: &Replication) -> bool {
         let is_in_the_way = |read: &ClientOp| overlap(read.reach, op.reach) && read.object == op.object;
-        if op.kind != OpKind::Read && self.fast_reads.iter().any(is_in_the_way) {
+        if op.kind != OpKind::Read && !self.fast_reads.is_empty() && self.fast_reads.iter().any(is_in_the_way)
+            || replication.has_fast_write_before(op)
+        {
             return false;
         }
         self.objects.get(&op.object).is_none_or(|queue| {

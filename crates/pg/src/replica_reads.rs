@@ -64,7 +64,7 @@ impl Pg {
     /// Returns whether this replica has all objects of its log. In a group that has been clean, no copy can apply
     /// rolled-back changes again.
     fn is_complete_replica(&self) -> bool {
-        let oldest_pending = self.after_persist.front().map(|(token, _)| *token);
+        let oldest_pending = self.after_persist.front().map(|after| after.token);
         self.state == State::ReplicaActive
             && self.acting().contains(&self.whoami)
             && self.info.history.last_epoch_clean >= self.interval()

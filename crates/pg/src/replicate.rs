@@ -3,7 +3,7 @@
 
 use crate::Canary;
 use crate::blob::Blob;
-use crate::event::{ClientOp, ObjectChange, OpId};
+use crate::event::{ClientOp, ObjectChange, OpId, OpKind};
 use crate::log::{EntryKind, EntryNote, LogEntry};
 use crate::message::Body;
 use crate::missed::REVERT_LEVEL;
@@ -17,13 +17,18 @@ use bytes::Bytes;
 use cairn_types::{Epoch, ObjectKey, OsdId};
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
+
+/// Most writes that are searched without an index.
+const FAST_WRITES_MAX: usize = 32;
 
 /// Changes that are not durable everywhere yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replication {
     /// Changes in the order of their versions.
     in_flight: VecDeque<InFlight>,
+    /// Number of the last of them that the fast path has begun. The queues of their objects count them only if an event
+    /// comes before their end.
+    fast_writes: usize,
     /// Number of operations to be answered.
     arrivals: usize,
     /// Changes among `in_flight` that were sent as `Redo`. Until they are durable, only one copy may have their
@@ -79,6 +84,15 @@ impl Replication {
         self.in_flight.iter().any(|change| overlap(change.reach, read.reach) && change.object == read.object)
     }
 
+    /// Whether an operation has to wait for a write that no queue counts.
+    #[inline]
+    pub fn has_fast_write_before(&self, op: &ClientOp) -> bool {
+        let concerns = |write: &InFlight| {
+            (op.kind != OpKind::Read || overlap(write.reach, op.reach)) && write.object == op.object
+        };
+        op.kind != OpKind::Write && self.in_flight.iter().rev().take(self.fast_writes).any(concerns)
+    }
+
     /// Number of operations that wait until copies are durable.
     pub fn arrivals(&self) -> usize {
         self.arrivals
@@ -96,6 +110,7 @@ impl Replication {
 
     pub fn take_ops(&mut self) -> impl Iterator<Item = OpId> + use<> {
         self.redone.clear();
+        self.fast_writes = 0;
         std::mem::take(&mut self.in_flight).into_iter().flat_map(|in_flight| in_flight.ops)
     }
 }
@@ -186,35 +201,49 @@ impl Pg {
             let payload = payload.clone().filter(|_| within);
             self.send(osd, Body::RepOp { follows, entries, payload, trim_to, committed_to });
         }
-        self.await_copies(
-            id,
-            (object, entries.last().and_then(LogEntry::reach)),
-            first..=last,
-            waiting,
-            result,
-        );
+        self.ops.began_write(object);
+        let (object, reach, ops) = (object.clone(), entries.last().and_then(LogEntry::reach), [id].into());
+        self.await_copies(InFlight { first, last, object, reach, waiting, ops, result });
         let mut draft = Draft::default();
         draft.then.push(OnDurable::Committed(last));
         self.summarize_before_trim(trim_to);
         self.append(entries, payload, trim_to, draft);
     }
 
-    /// Lets an operation be answered when its entries are durable on the copies in `waiting`.
-    pub(crate) fn await_copies(
-        &mut self,
-        id: OpId,
-        (object, reach): (&ObjectKey, Reach),
-        entries: RangeInclusive<Version>,
-        mut waiting: SmallVec<OsdId, 4>,
-        result: Bytes,
-    ) {
-        if Canary::AckWithOneReplicaNotDurable.is_on() && waiting.len() > 1 {
-            waiting.pop();
+    /// Lets an operation be answered when its entries are durable on the copies that it waits for.
+    #[inline(always)]
+    fn await_copies(&mut self, mut change: InFlight) {
+        if Canary::AckWithOneReplicaNotDurable.is_on() && change.waiting.len() > 1 {
+            change.waiting.pop();
         }
-        self.ops.began_write(object);
-        let ((first, last), ops, object) = (entries.into_inner(), SmallVec::from([id]), object.clone());
         self.replication.arrivals += 1;
-        self.replication.in_flight.push_back(InFlight { first, last, object, reach, waiting, ops, result });
+        self.replication.in_flight.push_back(change);
+    }
+
+    #[inline]
+    pub(crate) fn await_copies_of_fast_write(&mut self, id: OpId, entry: &LogEntry) {
+        if self.replication.fast_writes == FAST_WRITES_MAX {
+            self.adopt_fast_writes();
+        }
+        let mut waiting = SmallVec::from([self.whoami]);
+        self.replicas().for_each(|osd| waiting.push(osd));
+        self.replication.fast_writes += 1;
+        self.await_copies(InFlight {
+            first: entry.version,
+            last: entry.version,
+            object: entry.object.clone(),
+            reach: entry.reach(),
+            waiting,
+            ops: [id].into(),
+            result: entry.result.clone(),
+        });
+    }
+
+    pub(crate) fn adopt_fast_writes(&mut self) {
+        let count = std::mem::take(&mut self.replication.fast_writes);
+        for write in self.replication.in_flight.iter().rev().take(count) {
+            self.ops.began_write(&write.object);
+        }
     }
 
     /// Other copies that receive changes of the object with their payload.
@@ -380,6 +409,7 @@ impl Pg {
 
     /// Version up to which the log may be trimmed. Copies that are absent or behind recover by log. So it is
     /// trimmed only when it is long, less if a copy needs it, and never beyond what all copies have durably.
+    #[inline]
     pub(crate) fn trim_point(&self) -> Version {
         if Canary::TrimLogTooFar.is_on() {
             let excess = self.log.len().saturating_sub(2);
@@ -444,30 +474,18 @@ impl Pg {
         if self.state != State::Active {
             return;
         }
-        let (mut at, before) = (0, self.replication.in_flight.len());
-        while let Some(change) =
-            self.replication.in_flight.get_mut(at).filter(|change| change.last <= version)
-        {
+        let mut ended = 0;
+        for change in self.replication.in_flight.iter_mut().take_while(|change| change.last <= version) {
             if let Some(place) = change.waiting.iter().position(|waiting| *waiting == osd) {
                 change.waiting.swap_remove(place);
             }
-            if !change.waiting.is_empty() {
-                at += 1;
-            } else if let Some(InFlight { last, object, ops, result, .. }) = if at == 0 {
-                self.replication.in_flight.pop_front()
-            } else {
-                self.replication.in_flight.remove(at)
-            } {
-                self.replication.arrivals -= ops.len();
-                ops.iter().for_each(|op| self.reply_done(*op, result.clone()));
-                self.ops.ended_write(&object);
-                if self.replication.redone.remove(&last) {
-                    self.recovery.end_redone(&object);
-                }
-            }
+            ended += usize::from(change.waiting.is_empty());
         }
-        if self.replication.in_flight.len() == before {
+        if ended == 0 {
             return;
+        }
+        for _ in 0..ended {
+            self.end_change();
         }
         // With fewer copies than `min_size`, their agreement commits nothing.
         if self.peering.is_started() {
@@ -475,6 +493,29 @@ impl Pg {
                 Some(first) => self.log.before(first),
                 None => self.log.head(),
             };
+        }
+    }
+
+    /// Answers the oldest change that is durable on all its copies.
+    #[inline(always)]
+    fn end_change(&mut self) {
+        let Replication { in_flight, fast_writes, .. } = &mut self.replication;
+        let Some(at) = in_flight.iter().position(|change| change.waiting.is_empty()) else { return };
+        let is_fast = in_flight.len() - at <= *fast_writes;
+        *fast_writes -= usize::from(is_fast);
+        let ended = if at == 0 { in_flight.pop_front() } else { in_flight.remove(at) };
+        let Some(InFlight { last, object, ops, result, .. }) = ended else { return };
+        self.replication.arrivals -= ops.len();
+        if let Some((newest, earlier)) = ops.split_last() {
+            earlier.iter().for_each(|op| self.reply_done(*op, result.clone()));
+            self.reply_done(*newest, result);
+        }
+        if is_fast {
+            return;
+        }
+        self.ops.ended_write(&object);
+        if self.replication.redone.remove(&last) {
+            self.recovery.end_redone(&object);
         }
     }
 }

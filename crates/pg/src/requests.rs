@@ -19,6 +19,7 @@
 //! a ring of their own, which displaces no other request and casts no doubt on one.
 
 use crate::log::{LogEntry, PgLog};
+use crate::sessions::session;
 use crate::steps::in_steps;
 use crate::version::Version;
 use bytes::Bytes;
@@ -200,8 +201,13 @@ impl RequestMemory {
         limits: &RequestLimits,
         waiting: &BTreeSet<RequestId>,
     ) -> RequestsChange {
-        let is_settled =
-            |request: &RequestId| request.tid < log.answered_below(request) && !waiting.contains(request);
+        // Most entries are of the same session as the one before.
+        let mut last = None;
+        let mut is_settled = |request: &RequestId| {
+            last.take_if(|(of, _)| *of != session(request));
+            let (_, below) = last.get_or_insert_with(|| (session(request), log.answered_below(request)));
+            request.tid < *below && !waiting.contains(request)
+        };
         let settled = self.kept.values().filter(|kept| is_settled(&kept.request));
         let mut gone: Vec<Version> = settled.map(|kept| kept.version).collect();
         gone.iter().for_each(|version| self.remove(*version));

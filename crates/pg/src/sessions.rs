@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Sessions(BTreeMap<(u64, u32), VecDeque<(u64, Version)>>);
 
-fn session(request: &RequestId) -> (u64, u32) {
+pub(crate) fn session(request: &RequestId) -> (u64, u32) {
     (request.client, request.incarnation)
 }
 
@@ -31,27 +31,45 @@ impl Sessions {
         Some(self.0.get(&session(of))?.back()?.1)
     }
 
+    #[inline]
     pub fn insert(&mut self, request: RequestId, version: Version) {
+        match self.0.get_mut(&session(&request)) {
+            Some(window) if window.back().is_some_and(|(last, _)| *last < request.tid) => {
+                window.push_back((request.tid, version));
+            }
+            _ => self.insert_anywhere(request, version),
+        }
+    }
+
+    #[inline(never)]
+    fn insert_anywhere(&mut self, request: RequestId, version: Version) {
         let window = self.0.entry(session(&request)).or_default();
         match search(window, request.tid) {
             Ok(at) => window[at].1 = version,
-            Err(at) if at == window.len() => window.push_back((request.tid, version)),
             Err(at) => window.insert(at, (request.tid, version)),
         }
     }
 
-    /// Removes a request, unless a later entry has it, too.
-    pub fn remove(&mut self, request: &RequestId, version: Version) {
-        let Some(window) = self.0.get_mut(&session(request)) else { return };
-        match search(window, request.tid).ok().filter(|at| window[*at].1 == version) {
-            Some(0) => _ = window.pop_front(),
-            Some(at) => _ = window.remove(at),
-            None => {}
-        }
-        if window.is_empty() {
-            self.0.remove(&session(request));
-        } else if window.len() < window.capacity() / 4 {
-            window.shrink_to(2 * window.len());
+    /// Removes the requests of these entries, unless later entries have them, too.
+    pub fn remove(&mut self, entries: impl Iterator<Item = (RequestId, Version)>) {
+        let mut entries = entries.peekable();
+        while let Some(of) = entries.peek().map(|(request, _)| session(request)) {
+            let mut none = VecDeque::new();
+            let window = self.0.get_mut(&of).unwrap_or(&mut none);
+            while let Some((RequestId { tid, .. }, version)) =
+                entries.next_if(|(next, _)| session(next) == of)
+            {
+                if window.pop_front_if(|first| *first == (tid, version)).is_none()
+                    && let Some(at) = search(window, tid).ok().filter(|at| window[*at].1 == version)
+                {
+                    window.remove(at);
+                }
+            }
+            if window.is_empty() {
+                self.0.remove(&of);
+            } else if window.len() < window.capacity() / 4 {
+                window.shrink_to(2 * window.len());
+            }
         }
     }
 }

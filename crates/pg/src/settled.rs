@@ -27,7 +27,7 @@ impl Pg {
 
     fn period(&self) -> Option<Settled> {
         let repaired_by = self.replica_reads.repaired_by;
-        let is_durable = self.after_persist.front().is_none_or(|(oldest, _)| repaired_by < Some(*oldest));
+        let is_durable = self.after_persist.front().is_none_or(|oldest| repaired_by < Some(oldest.token));
         (self.is_serving() && is_durable).then(|| Settled { interval: self.interval(), repaired_by })
     }
 }

@@ -90,6 +90,7 @@ impl Cache {
         self.by_use.insert(stamp, (pgid, object.clone()));
     }
 
+    #[inline]
     pub fn remove(&mut self, pgid: PgId, object: &ObjectKey) {
         self.take(pgid, object);
         if object.snap != SnapId::HEAD {

@@ -5,13 +5,14 @@ use super::reach::reach;
 use super::rights::{access_for, is_link_of_own_clone};
 use super::slow_ops::{NOT_YET, Stages};
 use super::trim::is_trim;
-use super::{Amount, Config, ConnId, Effect, Osd};
+use super::{Amount, Config, ConnId, Effect, Inline, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
 use crate::sorted_map::SortedMap;
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
 use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reach, Reply};
 use cairn_types::{Epoch, KeyHash, OP_COST_BYTES, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
+use cairn_wire::flat::Flat;
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
@@ -201,6 +202,8 @@ pub(crate) struct Remembered {
     pub results: List<OpResult>,
 }
 
+cairn_wire::flat! { Remembered { code, user_version, results } }
+
 impl Default for Remembered {
     fn default() -> Remembered {
         Remembered { code: ErrorCode::OK, user_version: 0, results: List::default() }
@@ -209,19 +212,20 @@ impl Default for Remembered {
 
 impl Remembered {
     pub fn encode(&self) -> Bytes {
-        let mut bytes = Vec::new();
-        self.encode_into(&mut bytes);
+        let mut bytes = vec![REMEMBERED_VERSION];
+        if codec::encode(self, &mut bytes).is_err() {
+            // Results are bounded far below the codec's limit. Without them the answer is still correct.
+            return Remembered { results: List::default(), ..*self }.encode();
+        }
         bytes.into()
     }
 
-    /// Replaces the content of `out`.
-    pub fn encode_into(&self, out: &mut Vec<u8>) {
-        out.clear();
-        out.push(REMEMBERED_VERSION);
-        if codec::encode(self, out).is_err() {
-            // Results are bounded far below the codec's limit. Without them the answer is still correct.
-            Remembered { results: List::default(), ..*self }.encode_into(out);
-        }
+    /// The same for the fast path; `None` if it is too long.
+    #[inline]
+    pub fn encode_inline(&self) -> Option<Inline> {
+        let flat = Inline::filled(|out| REMEMBERED_VERSION.put(out).and_then(|()| self.put(out)));
+        debug_assert!(flat.is_none_or(|flat| *flat == self.encode()));
+        flat.or_else(|| Inline::of(&self.encode()))
     }
 
     /// Encodes the answer to a request. Ceph's clients expect only the code of a resent write, and cannot handle a
@@ -455,7 +459,7 @@ impl Osd {
         self.register_as(admitted, conn, request, payload, sender)
     }
 
-    #[inline]
+    #[inline(always)]
     fn register_as(
         &mut self,
         Admitted { kind, known, load, arrived_us, class }: Admitted,
@@ -546,7 +550,7 @@ impl Osd {
     }
 
     /// Ends an operation, and returns its share of all budgets.
-    #[inline]
+    #[inline(always)]
     pub(super) fn unregister(&mut self, id: OpId) -> Option<Op> {
         let op = self.ops.remove(&id)?;
         self.admission.reserved = self.admission.reserved.less(op.takes);

@@ -138,6 +138,7 @@ impl HostedPg {
             .for_each(|object| self.will_change(txn.token, object.clone()));
     }
 
+    #[inline(always)]
     pub fn will_change(&mut self, token: PersistToken, object: ObjectKey) {
         if self.newest.len() == NEWEST_MAX
             && let Some((token, object)) = self.newest.pop_front()

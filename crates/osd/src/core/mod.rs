@@ -251,7 +251,9 @@ impl Core for Osd {
         self.tell_room();
         self.peers.tell_leases(&mut self.out);
         // Effects after the stop are void.
-        if let Some(end) = self.out.iter().position(|effect| matches!(effect, Effect::Stopped(_))) {
+        if self.boot.phase == Phase::Stopped
+            && let Some(end) = self.out.iter().position(|effect| matches!(effect, Effect::Stopped(_)))
+        {
             self.out.truncate(end + 1);
         }
         std::mem::swap(&mut self.out, effects);

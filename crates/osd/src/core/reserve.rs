@@ -40,8 +40,10 @@ impl Reserver {
     }
 
     /// Returns whether all slots are free and no group waits.
+    #[inline]
     pub fn is_idle(&self) -> bool {
-        self.slots.values().all(|slots| slots.held.is_empty() && slots.waiting.is_empty())
+        self.slots.is_empty()
+            || self.slots.values().all(|slots| slots.held.is_empty() && slots.waiting.is_empty())
     }
 
     /// Returns whether some group has a slot of this kind.

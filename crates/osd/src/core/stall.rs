@@ -23,11 +23,11 @@ const HELD_FOR: Duration = Duration::from_secs(10);
 /// Unanswered requests to the store, by age.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StoreWaits {
-    /// Time for which this process has run.
-    ran: Duration,
+    /// A clock that goes only while this process runs.
+    ran: Steady,
     last: Steady,
     /// Pending transactions in order: `ran` and the steady clock in microseconds when each was handed in.
-    writes: VecDeque<(Duration, u64)>,
+    writes: VecDeque<(Steady, u64)>,
     /// Number of transactions that became durable since the last report. `commits_us` is their total time,
     /// microseconds.
     commits: u64,
@@ -42,21 +42,21 @@ pub(super) struct StoreWaits {
     queries: RingMap<QueryToken, Asked>,
     last_query: u64,
     /// Pending reads in the order of their tokens. Some may have been answered.
-    reads: VecDeque<(QueryToken, Duration)>,
+    reads: VecDeque<(QueryToken, Steady)>,
     /// The last [`super::Usage::device_progress`], and `ran` when it was read.
-    progress: (u64, Duration),
+    progress: (u64, Steady),
     /// The latest `ran` after which the disk is known to have completed requests.
-    worked_after: Duration,
+    worked_after: Steady,
     /// `ran` when the store last answered a write, and a query.
-    answered_at: (Duration, Duration),
+    answered_at: (Steady, Steady),
     /// The last [`super::Usage::holds`], and `ran` until which durations tell of the load and not of the disk.
-    holds: (u64, Duration),
+    holds: (u64, Steady),
 }
 
 impl StoreWaits {
     /// Advances the running time at each event.
     pub fn run_until(&mut self, now: Steady) {
-        self.ran += now.since(self.last).min(STEP_MAX);
+        self.ran.0 += now.0.saturating_sub(self.last.0).min(STEP_MAX.as_micros() as u64);
         self.last = now;
     }
 
@@ -64,6 +64,7 @@ impl StoreWaits {
         self.writes.push_back((self.ran, now_us));
     }
 
+    #[inline]
     pub fn persisted(&mut self, now_us: u64) {
         if let Some((_, at_us)) = self.writes.pop_front() {
             self.answered_at.0 = self.ran;
@@ -135,7 +136,7 @@ impl StoreWaits {
     /// others stay at the latency of flash. That must not make a working disk look slow.
     pub fn held(&mut self, holds: u64, progress: u64) {
         let (before, read_at) = self.progress;
-        let least = HARD_DISK_RATE_MIN * (self.ran - read_at).as_millis() as u64 / 1_000;
+        let least = HARD_DISK_RATE_MIN * self.ran.ms_since(read_at) / 1_000;
         if std::mem::replace(&mut self.holds.0, holds) != holds && progress.saturating_sub(before) >= least {
             self.holds.1 = self.ran + HELD_FOR;
         }
@@ -156,8 +157,8 @@ impl StoreWaits {
         let write = self.writes.front().map(|(at, _)| self.answered_at.0.max(*at));
         let read = self.reads.front().map(|(_, at)| self.answered_at.1.max(*at));
         let since =
-            write.into_iter().chain(read).map(|at| at + patience).fold(self.worked_after, Duration::min);
-        waited_ms.min((self.ran - since).as_millis() as u64)
+            write.into_iter().chain(read).map(|at| at + patience).fold(self.worked_after, Steady::min);
+        waited_ms.min(self.ran.ms_since(since))
     }
 
     /// Age of the oldest unanswered request, milliseconds.
@@ -165,7 +166,7 @@ impl StoreWaits {
         while self.reads.pop_front_if(|(token, _)| !self.queries.contains_key(token)).is_some() {}
         let write = self.writes.front().map(|(at, _)| *at);
         let read = self.reads.front().map(|(_, at)| *at);
-        write.into_iter().chain(read).min().map_or(0, |at| (self.ran - at).as_millis() as u64)
+        write.into_iter().chain(read).min().map_or(0, |at| self.ran.ms_since(at))
     }
 }
 

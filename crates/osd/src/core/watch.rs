@@ -221,12 +221,11 @@ impl Osd {
 
     /// Applies the watch changes of an operation that succeeded.
     pub(super) fn watched(&mut self, op: &Op) {
-        let place = (op.pgid, op.object.clone());
         // Taken from the request, not from the execution: a resend is not executed, and comes over another
         // connection.
         for kind in op.request.ops.iter().map(|op| &op.kind) {
             let OpKind::Watch { cookie, action } = kind else { continue };
-            let id = (op.sender.client, *cookie);
+            let (place, id) = ((op.pgid, op.object.clone()), (op.sender.client, *cookie));
             match action {
                 WatchAction::Watch { timeout_ms } => {
                     self.begin_watch(&place, id, op.sender.addr, *timeout_ms, op.conn);
@@ -243,7 +242,7 @@ impl Osd {
         }
         for change in &op.watch {
             if let WatchChange::Ended { watcher, is_removal: true } = change {
-                self.end_watch(&place, (watcher.client, watcher.cookie), true);
+                self.end_watch(&(op.pgid, op.object.clone()), (watcher.client, watcher.cookie), true);
             }
         }
         // The client's connection may have closed before the operation was carried out.

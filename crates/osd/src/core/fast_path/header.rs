@@ -55,6 +55,7 @@ cairn_wire::flat! {
 
 impl WriteHeader {
     /// Whether the write stays within the limits of an object and of a record.
+    #[inline(always)]
     pub(crate) fn fits(&self, data: &Segment, record_bytes_max: usize) -> bool {
         let mut size = RecordSize::default();
         size.write(self.offset, data.data().len());
@@ -174,10 +175,30 @@ pub struct Inline {
 
 impl Inline {
     /// Returns `None` if the string is too long.
+    #[inline(always)]
     pub fn of(bytes: &[u8]) -> Option<Inline> {
         let mut inline = Inline { len: bytes.len() as u8, bytes: [0; 63] };
-        inline.bytes.get_mut(..bytes.len())?.copy_from_slice(bytes);
+        if !bytes.is_empty() {
+            inline.bytes.get_mut(..bytes.len())?.copy_from_slice(bytes);
+        }
         Some(inline)
+    }
+
+    /// What `put` writes, as in [`Flat::put`].
+    #[inline(always)]
+    pub(in crate::core) fn filled(put: impl FnOnce(&mut &mut [u8]) -> Option<()>) -> Option<Inline> {
+        let mut bytes = [0; 63];
+        let mut rest = &mut bytes[..];
+        put(&mut rest)?;
+        Some(Inline { len: 63 - rest.len() as u8, bytes })
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_text(&self) -> bool {
+        // With the zeros after it, this takes no loop.
+        self.len == 0
+            || self.bytes.iter().fold(0, |all, byte| all | byte).is_ascii()
+            || str::from_utf8(self).is_ok()
     }
 }
 

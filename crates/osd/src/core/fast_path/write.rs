@@ -4,31 +4,20 @@ use super::Declined;
 use super::header::{Inline, LoggedWrite, WriteHeader};
 use crate::core::Durable;
 use crate::core::client::{Answer, Op, Remembered};
+use crate::core::hosted_pg::HostedPg;
 use crate::core::peers::Incoming;
 use crate::core::space::admission::is_marked_full;
 use crate::core::space::credit::Price;
 use crate::core::{Effect, Osd, PeerMessage};
 use crate::object::{Info, ObjectState, merged_by_write};
-use bytes::Bytes;
 use cairn_coding::Coded;
-use cairn_pg::{Canary, ClientOp, DirtyRange, LogEntry, OpId, PersistToken};
+use cairn_pg::{Canary, ClientOp, DirtyRange, LogEntry, ObjectKey, Order, PersistToken};
 use cairn_pg::{Stored, Version};
 use cairn_types::Epoch;
 use cairn_types::{OsdId, PgId};
 use cairn_wire::op::{OpFlags, OpKind, OpOutput, OpResult};
 use cairn_wire::{ErrorCode, Payload, Segment};
 use std::sync::Arc;
-
-/// A write that has passed all checks. Nothing has changed yet.
-struct Prepared {
-    header: WriteHeader,
-    data: Segment,
-    /// The object's coded sectors afterwards.
-    coded: Option<Arc<Coded>>,
-    /// The answer, and its form for the log.
-    remembered: Remembered,
-    result: Bytes,
-}
 
 /// The offset and the data of a request that only overwrites whole blocks of an object.
 fn range<'a>(op: &'a Op, state: &ObjectState) -> Result<(u64, &'a Segment), Declined> {
@@ -96,25 +85,65 @@ fn coded_after(before: &Coded, offset: u64, data: &Segment) -> Option<Arc<Coded>
     (!before.is_split_by(offset) && !before.is_split_by(end)).then(|| after.into())
 }
 
+/// Returns `None` if the header has no place for the names or the answer.
+#[inline(always)]
+fn header_of(
+    op: &Op,
+    order: Order,
+    (offset, size_before): (u64, u64),
+    info: Info,
+    answer: &Remembered,
+) -> Option<WriteHeader> {
+    op.object.key.is_empty().then_some(WriteHeader {
+        pgid: op.pgid,
+        order,
+        request: op.request.request,
+        answered_below: op.request.answered_below,
+        offset,
+        size_before,
+        info,
+        hash: op.object.hash,
+        namespace: Inline::of(op.object.namespace.as_bytes())?,
+        name: Inline::of(op.object.name.as_bytes())?,
+        result: answer.encode_inline()?,
+    })
+}
+
+impl HostedPg {
+    #[inline(always)]
+    fn entry_of(&mut self, header: &WriteHeader, object: ObjectKey, data: &Segment) -> LogEntry {
+        let mut entry = header.entry(object, self.results.copy(&header.result), data);
+        self.pg.fit_to_level(&mut entry);
+        entry
+    }
+
+    /// What the store gets of the write that was just logged.
+    #[inline(always)]
+    fn logged(
+        &mut self,
+        header: &WriteHeader,
+        (entry, token): (LogEntry, PersistToken),
+        (data, coded): (Segment, Option<Arc<Coded>>),
+    ) -> LoggedWrite {
+        self.will_change(token, entry.object.clone());
+        let (pg_info, offset, info) = (self.pg.info().clone(), header.offset, header.info);
+        LoggedWrite { token, pg_info, entry, offset, data, info, coded }
+    }
+}
+
 impl Osd {
     /// On the primary: starts a write, or leaves everything as it is.
     pub(super) fn start_fast_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<(), Declined> {
-        let write = self.prepare_fast_write(pgid, ordered)?;
-        let price = write.header.price(&write.data, write.coded.as_deref());
-        if !self.has_room_for_fast_write(pgid, price) {
-            return Err(Declined::NoRoom);
-        }
-        self.submit_fast_write(ordered.id, write, price);
-        Ok(())
-    }
-
-    /// Orders and executes a write.
-    #[inline]
-    fn prepare_fast_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<Prepared, Declined> {
         if !self.may_take_fast_path() {
             return Err(Declined::Off);
         }
-        let (op, group) = self.ops.get(&ordered.id).zip(self.pgs.get_mut(&pgid)).ok_or(Declined::NotNext)?;
+        let (Some(map), Some(op), Some(group)) =
+            (self.maps.current(), self.ops.get_mut(&ordered.id), self.pgs.get_mut(&pgid))
+        else {
+            return Err(Declined::NotNext);
+        };
+
+        // Order and execute.
         let state = self.cache.get(pgid, &op.object).ok_or(Declined::NotCached)?;
         let order =
             group.pg.order_fast_write(self.now, ordered, state.stored_version()).ok_or(Declined::NotNext)?;
@@ -124,65 +153,44 @@ impl Osd {
             Some(before) => Some(coded_after(before, offset, data).ok_or(Declined::PartialBlock)?),
             None => None,
         };
-        let (result, ()) = group.results.encode(|out| remembered.encode_into(out));
-        let header = WriteHeader {
-            pgid,
-            order,
-            request: ordered.request,
-            answered_below: ordered.answered_below,
-            offset,
-            size_before: state.size(),
-            info,
-            hash: op.object.hash,
-            namespace: Inline::of(op.object.namespace.as_bytes()).ok_or(Declined::TooLarge)?,
-            name: Inline::of(op.object.name.as_bytes()).ok_or(Declined::TooLarge)?,
-            result: Inline::of(&result).ok_or(Declined::TooLarge)?,
-        };
-        // The header has no place for a locator key.
-        if !op.object.key.is_empty() || !header.fits(data, self.config.record_bytes_max) {
+        let header =
+            header_of(op, order, (offset, state.size()), info, &remembered).ok_or(Declined::TooLarge)?;
+        if !header.fits(data, self.config.record_bytes_max) {
             return Err(Declined::TooLarge);
         }
-        Ok(Prepared { header, data: data.clone(), coded, remembered, result })
-    }
 
-    #[inline]
-    fn has_room_for_fast_write(&mut self, pgid: PgId, price: Price) -> bool {
-        let Some((map, group)) = self.maps.current().zip(self.pgs.get(&pgid)) else { return false };
+        // Check the space. The exact sum of the credit that peers have is costly, so its upper bound is tried first.
+        let price = header.price(data, coded.as_deref());
         let (takes, before) = (price.counted.plus(price.surcharge), self.admission.reserved);
         let fits_beside =
             |promised| self.fullness.has_ample_room(takes, before.plus(promised), self.config.failsafe_full);
-        // The exact sum of the credit that peers have is costly, so its upper bound is tried first.
-        !is_marked_full(map, pgid)
-            && self.peers.have_room_for(group.pg.replicas(), takes, before)
-            && (fits_beside(self.peers.promised_at_most()) || fits_beside(self.peers.promised()))
-    }
+        if is_marked_full(map, pgid)
+            || !self.peers.have_room_for(group.pg.replicas(), takes, before)
+            || !fits_beside(self.peers.promised_at_most()) && !fits_beside(self.peers.promised())
+        {
+            return Err(Declined::NoRoom);
+        }
 
-    /// Logs a write, sends it to the replicas, and hands it to the store.
-    #[inline]
-    fn submit_fast_write(&mut self, id: OpId, write: Prepared, price: Price) {
-        const PREPARED: &str = "the write has just been prepared with it";
-        let Prepared { header, data, coded, remembered, result } = write;
-        let (map, op) = (self.maps.current().expect(PREPARED), self.ops.get_mut(&id).expect(PREPARED));
-        let group = self.pgs.get_mut(&header.pgid).expect(PREPARED);
-        let mut entry = header.entry(op.object.clone(), result, &data);
-        group.pg.fit_to_level(&mut entry);
-        let token = group.pg.log_fast_write(id, &entry);
+        // Log, send and store. Nothing has changed before.
+        let entry = group.entry_of(&header, op.object.clone(), data);
+        let token = group.pg.log_fast_write(ordered.id, &entry);
         for osd in group.pg.replicas() {
             let message = PeerMessage::Write { seq: 0, header, data: data.clone(), coded: coded.clone() };
             self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
         }
         // The next write of the object goes by the cache, and need not wait for this one.
         if !Canary::StaleHandle.is_on() {
-            let state = self.cache.get(header.pgid, &op.object).expect(PREPARED);
-            (state.version, state.size, state.info) =
-                (header.order.version, header.size_after(&data), header.info);
+            (state.version, state.size, state.info) = (order.version, header.size_after(data), info);
             state.coded.clone_from(&coded);
         }
+        let write = group.logged(&header, (entry, token), (data.clone(), coded));
         op.answer = Some(Answer { remembered, data: Payload::none() });
-        self.store_fast_write(&header, (data, coded, price), entry, token);
+        self.store_fast_write(write, price);
+        Ok(())
     }
 
     /// On a replica: stores a write of the primary.
+    #[inline(always)]
     pub(in crate::core) fn replicate_fast_write(
         &mut self,
         from: OsdId,
@@ -191,54 +199,39 @@ impl Osd {
         coded: Option<Arc<Coded>>,
         price: Price,
     ) {
-        match self.log_replicated_write(from, header, &data) {
-            Some((entry, token)) => {
-                self.heard_of_client();
-                self.cache.remove(header.pgid, &entry.object);
-                self.store_fast_write(header, (data, coded, price), entry, token);
-            }
-            None => self.deliver(Incoming {
-                from,
-                pgid: header.pgid,
-                message: header.to_message(data, coded.as_deref()),
-            }),
-        }
+        let Some((group, object)) = self.accept_fast_write(from, header, &data) else {
+            let message = header.to_message(data, coded.as_deref());
+            return self.deliver(Incoming { from, pgid: header.pgid, message });
+        };
+        let entry = group.entry_of(header, object, &data);
+        let token = group.pg.log_replicated_write(from, &header.order, &entry);
+        let write = group.logged(header, (entry, token), (data, coded));
+        self.heard_of_client();
+        self.cache.remove(header.pgid, &write.entry.object);
+        self.store_fast_write(write, price);
     }
 
-    fn log_replicated_write(
+    #[inline(always)]
+    fn accept_fast_write(
         &mut self,
         from: OsdId,
         header: &WriteHeader,
         data: &Segment,
-    ) -> Option<(LogEntry, PersistToken)> {
+    ) -> Option<(&mut HostedPg, ObjectKey)> {
         (self.may_take_fast_path() && self.is_up()).then_some(())?;
         let (group, order) = (self.pgs.get_mut(&header.pgid)?, &header.order);
         let known = group.pg.log().get(order.prior_version).map(|entry| &entry.object);
         let object = known.filter(|object| header.names(object)).cloned().unwrap_or_else(|| header.object());
         let end = header.offset.saturating_add(data.data().len() as u64);
         let reach = DirtyRange::default().with(header.offset.min(header.size_before), end);
-        group.pg.accepts_fast_write(self.now, from, order, &object, Some(reach)).then_some(())?;
-        let result = group.results.copy(&header.result);
-        let mut entry = header.entry(object, result, data);
-        group.pg.fit_to_level(&mut entry);
-        let token = group.pg.log_replicated_write(from, order, &entry);
-        Some((entry, token))
+        group.pg.accepts_fast_write(self.now, from, order, &object, Some(reach)).then_some((group, object))
     }
 
-    fn store_fast_write(
-        &mut self,
-        header: &WriteHeader,
-        (data, coded, price): (Segment, Option<Arc<Coded>>, Price),
-        entry: LogEntry,
-        token: PersistToken,
-    ) {
-        let group = self.pgs.get_mut(&header.pgid).expect("it has just logged the write");
-
-        group.will_change(token, entry.object.clone());
+    #[inline(always)]
+    fn store_fast_write(&mut self, write: LoggedWrite, price: Price) {
         self.store_waits.handed_in(self.now.steady.0);
         self.fullness.handed_in(price.counted.plus(price.surcharge));
-        let (pg_info, offset, info) = (group.pg.info().clone(), header.offset, header.info);
-        self.out.push(Effect::PersistWrite(LoggedWrite { token, pg_info, entry, offset, data, info, coded }));
+        self.out.push(Effect::PersistWrite(write));
     }
 
     /// On each copy: goes on with a write that the store has made durable.

@@ -63,6 +63,7 @@ impl Outbox {
     }
 }
 
+#[inline(always)]
 fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
     match *message {
         PeerMessage::Write { ref header, ref data, ref coded, .. } => {
@@ -127,6 +128,7 @@ impl Sender {
         if let Connection::Open(conn) = self.connection { Some(conn) } else { None }
     }
 
+    #[inline(always)]
     pub fn send(&mut self, message: PeerMessage, price: Price, out: &mut Vec<Effect>) {
         let lane = match &message {
             PeerMessage::Pg { message, .. } => message.body.lane(),

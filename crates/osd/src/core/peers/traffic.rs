@@ -45,6 +45,7 @@ impl Peers {
     }
 
     /// Sends a message over the link, which gives it its number.
+    #[inline(always)]
     pub fn send_numbered(
         &mut self,
         now: Steady,
@@ -54,7 +55,11 @@ impl Peers {
         out: &mut Vec<Effect>,
     ) {
         self.tell_durable(now, map, out);
-        let Some(peer) = self.peer(now, to, map) else { return };
+        let peer = match self.peers.get_mut(&to) {
+            None => self.peer(now, to, map),
+            known => known,
+        };
+        let Some(peer) = peer else { return };
         peer.sender.send(message, price, out);
         if matches!(peer.sender.connection, Connection::Idle(_)) {
             self.connect(now, out);
@@ -84,6 +89,7 @@ impl Peers {
 
     /// Counts a numbered message. Returns its sender if it is to be delivered. Unless it `may_come`, the connection is
     /// closed, and the peer resends the message later.
+    #[inline(always)]
     pub fn receive_numbered(
         &mut self,
         now: Steady,
