@@ -14,6 +14,7 @@ use cairn_types::{Epoch, Fenced, ObjectId, OsdMap, PgId, PoolId, SessionId, Snap
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, Revert, ScrubStatus, Unfound};
 use cairn_wire::rbd::gaps::GAPS_LEVEL;
 use cairn_wire::{ErrorCode, Payload};
+use futures_util::future::Either;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -264,6 +265,7 @@ impl Pool {
     }
 
     /// Returns the id of an object in this handle's namespace.
+    #[inline]
     fn object(&self, name: &str) -> ObjectId {
         ObjectId {
             pool: self.id,
@@ -353,20 +355,24 @@ impl Pool {
 }
 
 impl ObjectIo for Pool {
-    async fn operate_at(
+    #[inline]
+    fn operate_at(
         &self,
         object: &str,
         at: At,
         ops: Vec<Op>,
         data: Payload,
         flags: OpFlags,
-    ) -> Result<OpAnswer, OpError> {
+    ) -> impl Future<Output = Result<OpAnswer, OpError>> {
         if let Err(why) = check(Some(object), &ops, &data) {
-            return Err(OpError::Invalid { object: object.to_owned(), why });
+            return Either::Left(std::future::ready(Err(OpError::Invalid {
+                object: object.to_owned(),
+                why,
+            })));
         }
         let (snap, snaps) = at.parts();
         let object = ObjectId { snap, ..self.object(object) };
-        self.handle().operate(object, snaps, ops, data, flags, self.timeout).await
+        Either::Right(self.handle().operate(object, snaps, ops, data, flags, self.timeout))
     }
 
     async fn next_snap(&self) -> Result<SnapId, OpError> {

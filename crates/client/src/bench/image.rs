@@ -10,8 +10,8 @@ use std::sync::Arc;
 impl Target for Image<Pool> {
     type Error = ImageError;
 
-    async fn write(&self, offset: u64, data: Bytes) -> Result<(), ImageError> {
-        Image::write(self, offset, data).await
+    fn write(&self, offset: u64, data: Bytes) -> impl Future<Output = Result<(), ImageError>> {
+        Image::write(self, offset, data)
     }
 
     async fn read(&self, offset: u64, len: u64) -> Result<(), ImageError> {

@@ -186,7 +186,9 @@ async fn generate<T: Target>(target: T, load: Load, progress: Arc<Progress>) -> 
 async fn work<T: Target>(job: Arc<Job<T>>) -> Result<Histogram<u64>, T::Error> {
     let mut latencies = histogram();
     let Load { work, block_len, span, seed, ops_max, .. } = job.load;
-    while Instant::now() < job.until && !job.progress.is_over.load(Relaxed) {
+    // Each operation begins when the last one has ended.
+    let mut began = Instant::now();
+    while began < job.until && !job.progress.is_over.load(Relaxed) {
         let n = job.next.fetch_add(1, Relaxed);
         if n >= ops_max {
             break;
@@ -196,13 +198,14 @@ async fn work<T: Target>(job: Arc<Job<T>>) -> Result<Histogram<u64>, T::Error> {
             Work::RandomWrite | Work::RandomRead => scramble(seed.wrapping_add(n)),
         };
         let offset = block % (span / block_len) * block_len;
-        let began = Instant::now();
         if work.is_read() {
             job.target.read(offset, block_len).await?;
         } else {
             job.target.write(offset, job.data.clone()).await?;
         }
-        let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
+        let ended = Instant::now();
+        let took_us = u64::try_from((ended - began).as_micros()).unwrap_or(u64::MAX).max(1);
+        began = ended;
         latencies.saturating_record(took_us);
         job.progress.recent.get().into_iter().for_each(|recent| recent.lock().saturating_record(took_us));
         job.progress.done.fetch_add(1, Relaxed);

@@ -4,7 +4,7 @@
 //! Only the primary orders reads among other requests. So a range is read locally only while no unanswered request
 //! may change it.
 
-use super::ops::{Route, State};
+use super::ops::{Pending, Route, State};
 use super::target::Target;
 use super::{ConnId, Objecter};
 use cairn_types::{EntityAddr, OsdId, OsdMap};
@@ -60,18 +60,24 @@ impl<C> Objecter<C> {
     }
 
     /// Connection to the local replica, if the request should go there. No read waits for that connection.
-    pub(super) fn local_session(&mut self, tid: u64, target: &Target) -> Option<ConnId> {
-        let read = self.ops.get(&tid).filter(|op| op.route == Route::Any)?;
+    #[inline]
+    pub(super) fn local_session(&mut self, new: &Pending<C>, target: &Target) -> Option<ConnId> {
+        if new.route != Route::Any {
+            return None;
+        }
         let (osd, addr) = self.local_replica(target)?;
-        if self.ops.values().any(|op| op.route == Route::Ordered && op.overlaps(read)) {
+        if self.ordered > 0 && self.ops.values().any(|op| op.route == Route::Ordered && op.overlaps(new)) {
             return None;
         }
         self.session(osd, addr)
     }
 
-    /// Sends the local reads that the new request `tid` concerns to the primary, so that it cannot overtake them.
-    pub(super) fn recall_local_reads(&mut self, tid: u64) {
-        let Some(new) = self.ops.get(&tid).filter(|op| op.route == Route::Ordered) else { return };
+    /// Sends the local reads that a new request concerns to the primary, so that it cannot overtake them.
+    #[inline]
+    pub(super) fn recall_local_reads(&mut self, new: &Pending<C>) {
+        if new.route != Route::Ordered || self.local_reads == 0 {
+            return;
+        }
         let reads = self.ops.iter().filter(|(_, op)| op.is_local() && op.overlaps(new));
         let reads: Vec<u64> = reads.map(|(tid, _)| *tid).collect();
         reads.into_iter().for_each(|tid| self.read_from_primary(tid));

@@ -81,6 +81,9 @@ pub struct Objecter<C> {
     maps: Option<Maps>,
     /// Unanswered requests by tid, which is the order of submission.
     ops: RingMap<u64, Box<Pending<C>>>,
+    /// Numbers of those that were last sent to a replica, and of those that the primary has to order.
+    local_reads: usize,
+    ordered: usize,
     last_tid: u64,
     sessions: BTreeMap<OsdId, Session>,
     /// Connections on which nothing has come yet. A reply on any other need not search for its session.
@@ -90,8 +93,8 @@ pub struct Objecter<C> {
     backoffs: Backoffs,
     /// Requests that were rejected and then got a new tid: from the new tid to the key in `ops`.
     renumbered: BTreeMap<u64, u64>,
-    /// Deadline and tid of the requests with a timeout.
-    deadlines: BTreeSet<(Steady, u64)>,
+    /// No request has an earlier deadline. A tick that comes too early costs less than an index of them.
+    deadline_due: Option<Steady>,
     /// Watches by cookie.
     watches: BTreeMap<u64, Watching>,
     /// The earliest time of stalls, sessions and watches. To find it takes a look at each OSD, which is too much for each
@@ -113,11 +116,7 @@ impl<C> cairn_core::Core for Objecter<C> {
     fn handle(&mut self, now: cairn_core::Now, event: Event<C>, effects: &mut Vec<Effect<C>>) {
         self.now = now;
         std::mem::swap(&mut self.effects, effects);
-        let may_set_timer = match &event {
-            Event::Submit(_) => false,
-            Event::Reply { reply, .. } => !self.is_success_of_caller(reply),
-            _ => true,
-        };
+        let mut may_set_timer = !matches!(event, Event::Submit(_));
         match event {
             Event::Submit(submit) => self.submit(submit),
             Event::Watch { cookie, object } => self.watch(cookie, object),
@@ -126,7 +125,7 @@ impl<C> cairn_core::Core for Objecter<C> {
             Event::Maps { full, increments } => self.take_maps(full, increments),
             Event::Connected(conn) => self.connected(conn),
             Event::Closed(conn) => self.closed(conn),
-            Event::Reply { conn, reply, data } => self.reply(conn, reply, data),
+            Event::Reply { conn, reply, data } => may_set_timer = self.reply(conn, reply, data),
             Event::WatchEvent { conn, event } => self.watch_event(conn, event),
             Event::Backoff { conn, backoff } => self.backoff(conn, backoff),
             Event::Tick => self.on_tick(),
@@ -141,7 +140,15 @@ impl<C> cairn_core::Core for Objecter<C> {
     }
 
     fn next_wakeup(&self) -> Option<Steady> {
-        self.timers_due.into_iter().chain(self.deadlines.first().map(|&(at, _)| at)).min()
+        earlier(self.timers_due, self.deadline_due)
+    }
+}
+
+#[inline]
+fn earlier(one: Option<Steady>, other: Option<Steady>) -> Option<Steady> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
     }
 }
 
@@ -167,6 +174,8 @@ impl<C> Objecter<C> {
             now: cairn_core::Now::default(),
             maps: None,
             ops: RingMap::default(),
+            local_reads: 0,
+            ordered: 0,
             last_tid: 0,
             sessions: BTreeMap::new(),
             silent: BTreeSet::new(),
@@ -174,7 +183,7 @@ impl<C> Objecter<C> {
             stalls: BTreeMap::new(),
             backoffs: Backoffs::default(),
             renumbered: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
+            deadline_due: None,
             watches: BTreeMap::new(),
             timers_due: None,
             ended: None,
@@ -207,10 +216,7 @@ impl<C> Objecter<C> {
     }
 
     fn on_tick(&mut self) {
-        while let Some(&(at, tid)) = self.deadlines.first().filter(|(at, _)| *at <= self.now.steady) {
-            self.deadlines.remove(&(at, tid));
-            self.give_up(tid);
-        }
+        self.give_up_late();
         self.release(|stall, now, _| matches!(stall, Stall::Until(until) if until <= now));
         self.retry_sessions();
         self.ping_watches();
@@ -275,7 +281,7 @@ impl<C> Objecter<C> {
         }
         self.ended = Some(why);
         self.stalls.clear();
-        self.deadlines.clear();
+        (self.deadline_due, self.local_reads, self.ordered) = (None, 0, 0);
         let error = self.end_error(why);
         for op in std::mem::take(&mut self.ops).into_values() {
             if let Owner::Caller(done) | Owner::Unwatch(done) = op.owner {

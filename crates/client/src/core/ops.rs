@@ -3,7 +3,7 @@
 use super::check::fits;
 use super::limits::{BUSY_DELAY_MAX, BUSY_DELAY_MIN, SNAPS_AT_FIRST};
 use super::target::{Maps, Target};
-use super::{ConnId, Effect, Ended, Objecter, Stall, StallKey, Submit};
+use super::{ConnId, Effect, Ended, Objecter, Stall, StallKey, Submit, earlier};
 use crate::io::{InvalidOp, OpAnswer, OpError};
 use cairn_core::Steady;
 use cairn_types::{Epoch, ObjectId, PgId};
@@ -97,6 +97,7 @@ impl<C> Pending<C> {
 }
 
 impl<C> Objecter<C> {
+    #[inline(always)]
     pub(super) fn submit(&mut self, submit: Submit<C>) {
         let Submit { object, snaps, ops, data, flags, timeout, done } = submit;
         if let Some(error) = self.refusal() {
@@ -107,6 +108,7 @@ impl<C> Objecter<C> {
 
     /// Accepts a request and returns its tid. It may already be answered when this returns.
     #[allow(clippy::too_many_arguments, reason = "the fields of a request")]
+    #[inline(always)]
     pub(super) fn start(
         &mut self,
         object: ObjectId,
@@ -120,9 +122,7 @@ impl<C> Objecter<C> {
         self.last_tid += 1;
         let tid = self.last_tid;
         let deadline = timeout.map(|timeout| self.now.steady + timeout);
-        if let Some(deadline) = deadline {
-            self.deadlines.insert((deadline, tid));
-        }
+        self.deadline_due = earlier(self.deadline_due, deadline);
         let request = OpRequest {
             request: RequestId { client: self.client, incarnation: 0, tid },
             answered_below: 0,
@@ -135,7 +135,7 @@ impl<C> Objecter<C> {
             flags: OpFlags(flags.0 & !OpFlags::REPLICA_READ.0),
             ops: ops.into(),
         };
-        let op = Pending {
+        let op = Box::new(Pending {
             route: if request.is_simple_read() { Route::Any } else { Route::Ordered },
             all_snaps: snaps.filter(|snaps| snaps.since < request.snaps.since),
             request,
@@ -148,70 +148,81 @@ impl<C> Objecter<C> {
             deadline,
             timeout: timeout.unwrap_or_default(),
             owner,
-        };
-        self.ops.insert(tid, Box::new(op));
-        self.recall_local_reads(tid);
-        self.send(tid);
+        });
+        self.recall_local_reads(&op);
+        self.send_and_keep(tid, op);
         tid
     }
 
     /// Sends a request according to the current map, or leaves it waiting for whatever is missing.
     pub(super) fn send(&mut self, tid: u64) {
-        let (Some(op), Some(maps)) = (self.ops.get_mut(&tid), &mut self.maps) else { return };
-        let (pool, hash) = op.stall_key();
-        let Some(target) = maps.target(pool, hash) else {
-            return self.finish(tid, Err(OpError::NoPool { pool }));
-        };
-        let epoch = maps.epoch();
-        op.target = Some(target.clone());
+        if let Some(op) = self.take(tid) {
+            self.send_and_keep(tid, op);
+        }
+    }
+
+    /// The same for a request that is not in `ops`.
+    fn send_and_keep(&mut self, tid: u64, mut op: Box<Pending<C>>) {
+        if let Some(maps) = &mut self.maps {
+            let ((pool, hash), epoch) = (op.stall_key(), maps.epoch());
+            let Some(target) = maps.target(pool, hash) else {
+                return self.report(tid, op, Err(OpError::NoPool { pool }));
+            };
+            let sent = self.send_to(&mut op, &target, epoch);
+            op.target = Some(target);
+            if let Err(why) = sent {
+                let object = op.object_name();
+                return self.report(tid, op, Err(OpError::Invalid { object, why }));
+            }
+        }
+        self.local_reads += usize::from(op.is_local());
+        self.ordered += usize::from(op.route == Route::Ordered);
+        self.ops.insert(tid, op);
+    }
+
+    #[inline(always)]
+    fn send_to(&mut self, op: &mut Pending<C>, target: &Target, epoch: Epoch) -> Result<(), InvalidOp> {
         op.request.flags.0 &= !OpFlags::REPLICA_READ.0;
-        if self.stalls.contains_key(&(pool, hash)) || self.backoffs.holds(target.pg, &op.request.object) {
+        if self.stalls.contains_key(&op.stall_key()) || self.backoffs.holds(target.pg, &op.request.object) {
             op.state = State::Stalled;
-            return;
+            return Ok(());
         }
         op.state = State::Unsent;
-        let Some((osd, addr)) = target.primary else { return };
-        let local = self.local_session(tid, &target);
-        let Some(conn) = local.or_else(|| self.session(osd, addr)) else { return };
-        let answered_below = self.answered_below(&target, tid);
+        let Some((osd, addr)) = &target.primary else { return Ok(()) };
+        let local = self.local_session(op, target);
+        let Some(conn) = local.or_else(|| self.session(*osd, *addr)) else { return Ok(()) };
         let now = self.now.steady;
-        let Some(op) = self.ops.get_mut(&tid) else { return };
         op.request.flags.0 |= local.map_or(0, |_| OpFlags::REPLICA_READ.0);
         op.request.epoch = epoch;
         op.request.pg = target.pg;
-        // OSDs forget all answers below this, and would carry out a resend of such a request again.
-        assert!(answered_below <= op.request.request.tid, "{tid} would be forgotten before it is answered");
-        op.request.answered_below = answered_below;
+        op.request.answered_below = self.answered_below(target, op.request.request.tid);
         // A resend has an age of at least 1 ms, because 0 means the first transmission.
         op.request.age_ms = op.sent_at.map_or(0, |sent| now.since(sent).as_millis().max(1) as u64);
         op.is_resent = op.sent_at.is_some();
         op.sent_at.get_or_insert(now);
-        match Frame::flat(&op.request, op.data.clone()) {
-            Ok(frame) => {
-                op.state = State::Sent(conn);
-                self.effects.push(Effect::Send(conn, frame));
-            }
-            Err(_) => {
-                let (object, why) = (op.object_name(), InvalidOp::MessageLen);
-                self.finish(tid, Err(OpError::Invalid { object, why }));
-            }
-        }
+        let frame = Frame::flat(&op.request, op.data.clone()).map_err(|_| InvalidOp::MessageLen)?;
+        op.state = State::Sent(conn);
+        self.effects.push(Effect::Send(conn, frame));
+        Ok(())
     }
 
-    /// Returns the lowest tid among the unanswered requests to the group and `tid` itself. Requests that have
-    /// not been sent yet count too, because OSDs must recognize their resends.
+    /// Returns the lowest of `tid` and the tids of the unanswered requests to the group. OSDs forget all answers below
+    /// it. Requests that have not been sent yet count too, because OSDs must recognize their resends.
+    #[inline(always)]
     fn answered_below(&self, to: &Target, tid: u64) -> u64 {
-        let is_open = |other, op: &Pending<C>| {
+        let mut lowest = tid;
+        for op in self.ops.values() {
             // While a new map is handled, some requests still have the group from before a split.
-            other == tid
-                || op.target.as_ref().is_some_and(|target| target.pg == to.pg)
-                || to.has_inherited(op.stall_key())
-        };
-        let mut open =
-            self.ops.iter().filter(|(other, op)| is_open(**other, op)).map(|(_, op)| op.request.request.tid);
-        // Without renumbered requests, they are already in the order of their tids.
-        let first = if self.renumbered.is_empty() { open.next() } else { open.min() };
-        first.unwrap_or(tid)
+            if op.target.as_ref().is_some_and(|target| target.pg == to.pg) || to.has_inherited(op.stall_key())
+            {
+                lowest = lowest.min(op.request.request.tid);
+                // Without renumbered requests, they are in the order of their tids.
+                if self.renumbered.is_empty() {
+                    break;
+                }
+            }
+        }
+        lowest
     }
 
     /// Handles a request that the OSD has rejected and will not execute. If no other OSD can have executed
@@ -238,27 +249,33 @@ impl<C> Objecter<C> {
         }
     }
 
-    pub(super) fn is_success_of_caller(&self, reply: &OpReply) -> bool {
-        let is_of_caller = |op: &Pending<C>| matches!(op.owner, Owner::Caller(_));
-        reply.code == ErrorCode::OK && self.ops.get(&reply.request.tid).is_some_and(|op| is_of_caller(op))
-    }
-
-    pub(super) fn reply(&mut self, conn: ConnId, reply: OpReply, data: Payload) {
+    /// Returns whether the reply may have set a timer.
+    #[inline(always)]
+    pub(super) fn reply(&mut self, conn: ConnId, reply: OpReply, data: Payload) -> bool {
         self.received(conn);
         let tid = self.renumbered.get(&reply.request.tid).copied().unwrap_or(reply.request.tid);
-        let Some(op) = self.ops.get_mut(&tid) else { return };
         // Ignore replies to earlier transmissions. Their sender may no longer have been the primary.
-        if op.request.request != reply.request || op.state != State::Sent(conn) {
-            return;
+        let is_awaited =
+            |op: &Pending<C>| op.request.request == reply.request && op.state == State::Sent(conn);
+        let Some(op) = self.ops.get(&tid).filter(|op| is_awaited(op)) else { return false };
+        if reply.code != ErrorCode::OK || !fits(&op.request.ops, &reply, &data) {
+            self.failed(tid, reply);
+            return true;
         }
+        let is_of_watch = !matches!(op.owner, Owner::Caller(_));
+        let OpReply { epoch, user_version, results, .. } = reply;
+        self.finish(tid, Ok(OpAnswer { epoch, user_version, results: results.into_vec(), data }));
+        is_of_watch
+    }
+
+    /// Handles a reply with an error, or with results that do not fit its request.
+    #[inline(never)]
+    fn failed(&mut self, tid: u64, reply: OpReply) {
+        let Some(op) = self.ops.get_mut(&tid) else { return };
         // If the OSD has executed operations, the last result belongs to the one that failed. Without
         // results, the code says why the request was not executed.
         let looked_at = !reply.results.is_empty();
         match reply.code {
-            ErrorCode::OK if fits(&op.request.ops, &reply, &data) => {
-                let OpReply { epoch, user_version, results, .. } = reply;
-                self.finish(tid, Ok(OpAnswer { epoch, user_version, results: results.into_vec(), data }));
-            }
             code if op.is_local() && code != ErrorCode::NOENT => self.read_from_primary(tid),
             ErrorCode::OK => {
                 let object = op.object_name();
@@ -326,30 +343,52 @@ impl<C> Objecter<C> {
         self.stalls.entry(key).or_insert(until);
     }
 
-    /// Fails a request whose deadline has passed.
-    pub(super) fn give_up(&mut self, tid: u64) {
-        let Some(op) = self.ops.get(&tid) else { return };
-        let after_ms = op.timeout.as_millis().try_into().unwrap_or(u64::MAX);
-        let object = op.object_name();
-        self.finish(tid, Err(OpError::TimedOut { object, after_ms }));
+    /// Fails the requests whose deadlines have passed.
+    pub(super) fn give_up_late(&mut self) {
+        let now = self.now.steady;
+        if self.deadline_due.is_none_or(|at| at > now) {
+            return;
+        }
+        let late = self.ops.iter().filter(|(_, op)| op.deadline.is_some_and(|at| at <= now));
+        for tid in Vec::from_iter(late.map(|(tid, _)| *tid)) {
+            let Some(op) = self.ops.get(&tid) else { continue };
+            let (object, after_ms) =
+                (op.object_name(), op.timeout.as_millis().try_into().unwrap_or(u64::MAX));
+            self.finish(tid, Err(OpError::TimedOut { object, after_ms }));
+        }
+        self.deadline_due = self.ops.values().filter_map(|op| op.deadline).min();
     }
 
     /// Discards a request without returning a result.
     pub(super) fn forget(&mut self, tid: u64) {
-        self.remove(tid);
+        if let Some(op) = self.take(tid) {
+            self.renumbered.remove(&op.request.request.tid);
+        }
     }
 
-    fn remove(&mut self, tid: u64) -> Option<Box<Pending<C>>> {
+    #[inline(always)]
+    fn take(&mut self, tid: u64) -> Option<Box<Pending<C>>> {
         let op = self.ops.remove(&tid)?;
-        self.renumbered.remove(&op.request.request.tid);
-        if let Some(deadline) = op.deadline {
-            self.deadlines.remove(&(deadline, tid));
-        }
+        self.local_reads -= usize::from(op.is_local());
+        self.ordered -= usize::from(op.route == Route::Ordered);
         Some(op)
     }
 
+    #[inline(always)]
     fn finish(&mut self, tid: u64, result: Result<OpAnswer, OpError>) {
-        let Some(op) = self.remove(tid) else { return };
+        if let Some(op) = self.take(tid) {
+            self.report(tid, op, result);
+        }
+    }
+
+    /// Ends a request that is not in `ops`.
+    #[inline]
+    #[allow(clippy::boxed_local, reason = "the whole request would be copied")]
+    fn report(&mut self, tid: u64, op: Box<Pending<C>>, result: Result<OpAnswer, OpError>) {
+        self.renumbered.remove(&op.request.request.tid);
+        if self.ops.is_empty() {
+            self.deadline_due = None;
+        }
         match op.owner {
             Owner::Caller(done) => self.effects.push(Effect::Done(done, result)),
             Owner::Unwatch(done) => {

@@ -74,8 +74,10 @@ impl<C> Objecter<C> {
         found.map(|(&osd, session)| (osd, session))
     }
 
+    #[inline]
     pub(super) fn received(&mut self, conn: ConnId) {
-        if self.silent.remove(&conn)
+        if !self.silent.is_empty()
+            && self.silent.remove(&conn)
             && let Some((_, session)) = self.session_of(conn)
             && session.is_open()
         {

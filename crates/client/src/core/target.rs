@@ -122,12 +122,15 @@ impl Maps {
     }
 
     /// Returns the target for objects with this hash, or `None` if the pool does not exist.
+    #[inline]
     pub(super) fn target(&mut self, pool: PoolId, hash: u32) -> Option<Arc<Target>> {
-        let placed = self.pools.get(&pool)?;
-        let pg = placed.pg_of_hash(hash);
-        if let Some(target) = self.targets.get(&pg) {
-            return Some(target.clone());
-        }
+        let pg = self.pools.get(&pool)?.pg_of_hash(hash);
+        self.targets.get(&pg).cloned().or_else(|| self.place(pg))
+    }
+
+    #[inline(never)]
+    fn place(&mut self, pg: PgId) -> Option<Arc<Target>> {
+        let (pool, placed) = (pg.pool, self.pools.get(&pg.pool)?);
         let info = self.map.pools.get(&pool)?;
         let placement = Placement { placer: &self.placer, osds: &self.osds, overrides: &self.overrides };
         placement.map(placed, pg.seed, &mut self.scratch, &mut self.mapping);

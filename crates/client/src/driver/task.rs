@@ -168,7 +168,6 @@ impl Driver {
 
     fn carry_out(&mut self) {
         let Driver { core, effects, connections, shared, ask_maps, watches, .. } = self;
-        let have = core.map().map_or(Epoch(0), |map| map.epoch);
         for effect in effects.drain(..) {
             match effect {
                 Effect::Connect { conn, osd, addr } => connections.connect(conn, osd, addr),
@@ -196,6 +195,7 @@ impl Driver {
                     }
                 }
                 Effect::NeedMap(wanted) => {
+                    let have = core.map().map_or(Epoch(0), |map| map.epoch);
                     tracing::debug!(%wanted, %have, "an OSD has a newer map");
                     ask_maps(have);
                 }

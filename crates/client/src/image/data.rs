@@ -57,7 +57,12 @@ impl<I: ObjectIo> Inner<I> {
         ops: Vec<Op>,
         flags: OpFlags,
     ) -> Result<Option<OpAnswer>, ImageError> {
-        match self.data.operate_at(object, at, ops, Payload::none(), flags).await {
+        self.found(self.data.operate_at(object, at, ops, Payload::none(), flags).await)
+    }
+
+    #[inline]
+    fn found(&self, answer: Result<OpAnswer, OpError>) -> Result<Option<OpAnswer>, ImageError> {
+        match answer {
             Ok(answer) => Ok(Some(answer)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) if error.code() == Some(ErrorCode::NODATA) => {
@@ -139,8 +144,12 @@ impl<I: ObjectIo> Inner<I> {
         }
     }
 
-    pub async fn read_extent(&self, extent: Extent, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
-        self.with_one_parent(|| self.read_extent_once(extent, flags)).await
+    pub fn read_extent(
+        &self,
+        extent: Extent,
+        flags: OpFlags,
+    ) -> impl Future<Output = Result<Vec<Piece>, ImageError>> {
+        self.with_one_parent(move || self.read_extent_once(extent, flags))
     }
 
     async fn read_extent_once(&self, extent: Extent, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
@@ -151,32 +160,28 @@ impl<I: ObjectIo> Inner<I> {
             is_in_parent = gaps.is_some_and(|gaps| !(self.gaps.all() - gaps).touches(extent.bytes()));
             asks_for_gaps = gaps.is_none_or(|gaps| gaps.touches(extent.bytes()));
         }
-        let own = if is_in_parent {
-            None
-        } else if asks_for_gaps {
-            // Boxed, so that the future of each read stays small.
-            Box::pin(self.read_around_gaps(extent, flags)).await?
-        } else {
-            let name = data_object(&self.object_prefix, object);
-            match self
-                .read_object_with(&name, self.version(), vec![OpKind::Read { offset, len }.into()], flags)
-                .await
-            {
-                Err(error) if error.is_gap() => Box::pin(self.read_around_gaps(extent, flags)).await?,
-                Err(error) => return Err(error),
-                Ok(Some(answer)) => {
-                    if self.verifies() {
+        if !is_in_parent && !asks_for_gaps {
+            let (name, ops) =
+                (data_object(&self.object_prefix, object), vec![OpKind::Read { offset, len }.into()]);
+            match self.data.operate_at(&name, self.version(), ops, Payload::none(), flags).await {
+                Ok(answer) => {
+                    if !self.is_verified(object, answer.user_version) {
                         self.verify_object(object, Some(answer.user_version)).await?;
                     }
-                    Some(self.pieces_of(extent, &answer)?)
+                    return self.pieces_of(extent, &answer);
                 }
-                Ok(None) => None,
+                Err(error) => match self.found(Err(error)) {
+                    Ok(_) => is_in_parent = true,
+                    Err(error) if error.is_gap() => {}
+                    Err(error) => return Err(error),
+                },
             }
-        };
-        match own {
-            Some(pieces) => Ok(pieces),
-            None => self.read_parent(extent, None, flags).await,
         }
+        // Boxed, so that the future of each read stays small.
+        if !is_in_parent && let Some(pieces) = Box::pin(self.read_around_gaps(extent, flags)).await? {
+            return Ok(pieces);
+        }
+        self.read_parent(extent, None, flags).await
     }
 
     /// The data of an answer whose last operation has read an extent.
@@ -188,8 +193,14 @@ impl<I: ObjectIo> Inner<I> {
         if said != answer.data.len() as u64 || said > extent.len {
             return Err(OpError::BadAnswer { object: data_object(&self.object_prefix, extent.object) }.into());
         }
-        let data = answer.data.segments().iter().map(|segment| Piece::Data(segment.data().clone()));
-        Ok(data.chain((said < extent.len).then(|| Piece::Zero(extent.len - said))).collect())
+        let mut pieces = Vec::with_capacity(answer.data.segments().len() + 1);
+        for segment in answer.data.segments() {
+            pieces.push(Piece::Data(segment.data().clone()));
+        }
+        if said < extent.len {
+            pieces.push(Piece::Zero(extent.len - said));
+        }
+        Ok(pieces)
     }
 
     /// What an extent shows where its object has nothing. That was found in this `version`, or it does not exist.

@@ -594,8 +594,8 @@ impl<I: ObjectIo> Image<I> {
     ///
     /// # Errors
     /// As for [`Image::read`], or if the lock cannot be acquired.
-    pub async fn write(&self, offset: u64, data: Bytes) -> Result<(), ImageError> {
-        self.write_with(offset, data, OpFlags::default()).await
+    pub fn write(&self, offset: u64, data: Bytes) -> impl Future<Output = Result<(), ImageError>> {
+        self.write_with(offset, data, OpFlags::default())
     }
 
     /// Writes a part of an import or a restore. With erasure coding, a long one goes straight to shards: it takes

@@ -134,12 +134,28 @@ pub fn origin_key(snap: SnapId) -> Bytes {
 /// Name of a data object.
 pub fn data_object(prefix: &str, index: u64) -> String {
     // `format!` would take a tenth of the client's own instructions for a read.
-    let mut suffix = [b'.'; 17];
-    for (digits, byte) in suffix[1..].as_chunks_mut().0.iter_mut().zip(index.to_be_bytes()) {
-        *digits = [byte >> 4, byte & 15].map(|nibble| b"0123456789abcdef"[usize::from(nibble)]);
-    }
-    let mut name = String::with_capacity(prefix.len() + suffix.len());
+    let digits = [(index >> 32) as u32, index as u32].map(hex_digits);
+    let mut name = String::with_capacity(prefix.len() + 17);
     name.push_str(prefix);
-    name.push_str(str::from_utf8(&suffix).expect("digits are ASCII"));
+    name.push('.');
+    name.push_str(str::from_utf8(digits.as_flattened()).expect("digits are ASCII"));
     name
+}
+
+/// Spreads the eight nibbles to bytes, and converts all at once.
+#[inline]
+fn hex_digits(number: u32) -> [u8; 8] {
+    const ONES: u64 = u64::MAX / 0xff;
+    let halves = (u64::from(number) << 16 | u64::from(number)) & 0x0000_ffff_0000_ffff;
+    let bytes = (halves << 8 | halves) & 0x00ff_00ff_00ff_00ff;
+    let nibbles = (bytes << 4 | bytes) & (0x0f * ONES);
+    let is_letter = ((nibbles + 6 * ONES) >> 4) & ONES;
+    (nibbles + u64::from(b'0') * ONES + is_letter * u64::from(b'a' - b'9' - 1)).to_be_bytes()
+}
+
+#[test]
+fn data_objects_are_named_by_sixteen_hexadecimal_digits() {
+    for index in [0, 9, 10, 0x0123_4567_89ab_cdef, 0xfedc_ba98_7654_3210, u64::MAX] {
+        assert_eq!(data_object("rbd_data.1", index), format!("rbd_data.1.{index:016x}"));
+    }
 }

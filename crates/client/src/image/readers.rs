@@ -152,6 +152,15 @@ impl<I: ObjectIo> Inner<I> {
         self.verified.get().is_some()
     }
 
+    /// Whether [`Inner::verify_object`] would have nothing to do.
+    #[inline]
+    pub fn is_verified(&self, object: u64, version: u64) -> bool {
+        self.verified.get().is_none_or(|verified| {
+            verified.expected.get().is_none()
+                && verified.versions.lock().get(&(object % VERSIONS_MAX)) == Some(&(object, version))
+        })
+    }
+
     /// As [`Inner::verify`], for one object in the version that was read; `None` if it does not exist.
     pub async fn verify_object(&self, object: u64, version: Option<u64>) -> Result<(), ImageError> {
         let Some(verified) = self.verified.get() else { return Ok(()) };
