@@ -37,6 +37,7 @@ mod token;
 
 pub use addresses::own_addresses;
 pub use build::{announce, own_build};
+pub use carrier::tcp::tune as tune_socket;
 pub use config::{
     ACCEPT_QUEUE_MAX, CLOSE_TIMEOUT, Carrier, Config, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, KEEP_ALIVE_INTERVAL,
     Listen, QuicMtu, SEND_COST_MIN, SEND_QUEUE_BYTES_MAX, SILENT_INTERVALS_MAX, STALLED_INTERVALS_MAX,

@@ -115,7 +115,7 @@ impl Wire {
 }
 
 async fn welcome(socket: TcpStream, from: IpAddr, routes: impl Routes) -> io::Result<()> {
-    socket.set_nodelay(true)?;
+    cairn_net::tune_socket(&socket)?;
     let mut wire = Wire { socket, input: BytesMut::new(), digests: Digests::default() };
     let mut login = Login::new(cairn_net::random_bytes());
     let step = timeout(LOGIN_TIMEOUT, wire.log_in(&mut login, &routes)).await??;

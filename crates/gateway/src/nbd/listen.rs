@@ -2,7 +2,7 @@
 
 use super::connection::Tls;
 use cairn_net::{Expect, Identity, PeerId};
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{Domain, Socket, Type};
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -191,9 +191,7 @@ impl Listener {
             Kind::Unix(socket) => Ok(Incoming::Unix(socket.accept().await?)),
             Kind::Tcp { listener, .. } => {
                 let (stream, addr) = listener.accept().await?;
-                // Replies are already batched, so no write should wait for an acknowledgement.
-                stream.set_nodelay(true)?;
-                SockRef::from(&stream).set_keepalive(true)?;
+                cairn_net::tune_socket(&stream)?;
                 Ok(Incoming::Tcp(stream, addr))
             }
         }

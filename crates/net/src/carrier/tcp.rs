@@ -112,7 +112,10 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 
 /// Sets the options of a socket. Buffer sizes are left to the system, which adapts them to bandwidth and
 /// delay; a fixed size would disable that.
-pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
+///
+/// # Errors
+/// If the connection has ended.
+pub fn tune(stream: &TcpStream) -> io::Result<()> {
     // Frames are already batched, so no write should wait for an acknowledgement.
     stream.set_nodelay(true)?;
     if is_within_host(stream.local_addr()?.ip(), stream.peer_addr()?.ip()) {
