@@ -31,7 +31,7 @@ struct Load {
 }
 
 /// Allocations for each write with which a debug build checks the fast encodings.
-const CHECKS: f64 = if cfg!(debug_assertions) { 6.3 } else { 0.0 };
+const CHECKS: f64 = if cfg!(debug_assertions) { 11.3 } else { 0.0 };
 
 const LOADS: [Load; 3] = [
     Load {
@@ -40,7 +40,7 @@ const LOADS: [Load; 3] = [
         len: 4 << 10,
         batch: 16,
         ops: 4096,
-        limits: [9.1 + CHECKS, 2.75],
+        limits: [8.4 + CHECKS, 2.75],
     },
     Load { name: "read-4k", is_write: false, len: 4 << 10, batch: 16, ops: 4096, limits: [6.5, 1.0] },
     Load {
