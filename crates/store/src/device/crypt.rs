@@ -219,7 +219,7 @@ impl<D: Device> Crypt<D> {
         WriteBuf::Final(buf)
     }
 
-    /// Takes back a buffer of [`Self::gather`].
+    /// Keeps a buffer of [`Self::gather`] for the next write.
     #[inline]
     pub fn reuse(&mut self, buf: AlignedBuf) {
         if buf.len() == BLOCK {
