@@ -191,7 +191,8 @@ impl Listener {
             Kind::Unix(socket) => Ok(Incoming::Unix(socket.accept().await?)),
             Kind::Tcp { listener, .. } => {
                 let (stream, addr) = listener.accept().await?;
-                cairn_net::tune_socket(&stream)?;
+                // It fails for a client that has left already. An error here would make all others wait.
+                let _ = cairn_net::tune_socket(&stream);
                 Ok(Incoming::Tcp(stream, addr))
             }
         }
@@ -237,5 +238,26 @@ impl SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         self.remove();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_net::{ClusterCa, Validity};
+    use cairn_types::{EntityKind, EntityName, Fsid};
+    use std::time::{Duration, SystemTime};
+
+    #[tokio::test]
+    async fn a_client_that_has_reset_its_connection_is_no_error_of_the_listener() {
+        let (now, name) = (SystemTime::now(), EntityName::new(EntityKind::Client, "admin").unwrap());
+        let ca = ClusterCa::create(Fsid([7; 16]), now).unwrap();
+        let identity = Identity::try_from(&ca.issue(&name, Validity::from_now(now)).unwrap()).unwrap();
+        let listener = Listener::tcp("127.0.0.1:0".parse().unwrap(), identity, Expect::Entity(name)).unwrap();
+        let Kind::Tcp { listener: socket, .. } = &listener.0 else { unreachable!() };
+        let client = Socket::from(std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap());
+        client.set_linger(Some(Duration::ZERO)).unwrap();
+        drop(client);
+        assert!(matches!(listener.accept().await, Ok(Incoming::Tcp(..))));
     }
 }
