@@ -31,7 +31,7 @@ struct Load {
 }
 
 /// Allocations for each write with which a debug build checks the fast encodings.
-const CHECKS: f64 = if cfg!(debug_assertions) { 11.3 } else { 0.0 };
+const CHECKS: f64 = if cfg!(debug_assertions) { 6.3 } else { 0.0 };
 
 const LOADS: [Load; 3] = [
     Load {

@@ -14,7 +14,7 @@ use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESU
 use cairn_types::{Epoch, KeyHash, OP_COST_BYTES, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
 use cairn_wire::flat::Flat;
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
-use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
+use cairn_wire::{Arena, ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -212,20 +212,28 @@ impl Default for Remembered {
 
 impl Remembered {
     pub fn encode(&self) -> Bytes {
-        let mut bytes = vec![REMEMBERED_VERSION];
-        if codec::encode(self, &mut bytes).is_err() {
-            // Results are bounded far below the codec's limit. Without them the answer is still correct.
-            return Remembered { results: List::default(), ..*self }.encode();
-        }
+        let mut bytes = Vec::new();
+        self.encode_into(&mut bytes);
         bytes.into()
     }
 
-    /// The same for the fast path; `None` if it is too long.
+    /// Replaces the content of `out`.
+    fn encode_into(&self, out: &mut Vec<u8>) {
+        out.clear();
+        out.push(REMEMBERED_VERSION);
+        if codec::encode(self, out).is_err() {
+            // Results are bounded far below the codec's limit. Without them the answer is still correct.
+            Remembered { results: List::default(), ..*self }.encode_into(out);
+        }
+    }
+
+    /// The same for the fast path; `None` if it is too long. An unusual answer takes its memory from `arena`.
     #[inline]
-    pub fn encode_inline(&self) -> Option<Inline> {
+    pub fn encode_inline(&self, arena: &mut Arena<1024>) -> Option<Inline> {
+        let mut general = || Inline::of(&arena.encode(|out| self.encode_into(out)).0);
         let flat = Inline::filled(|out| REMEMBERED_VERSION.put(out).and_then(|()| self.put(out)));
-        debug_assert!(flat.is_none_or(|flat| *flat == self.encode()));
-        flat.or_else(|| Inline::of(&self.encode()))
+        debug_assert!(flat.is_none() || flat == general());
+        flat.or_else(general)
     }
 
     /// Encodes the answer to a request. Ceph's clients expect only the code of a resent write, and cannot handle a

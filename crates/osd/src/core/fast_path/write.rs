@@ -85,14 +85,14 @@ fn coded_after(before: &Coded, offset: u64, data: &Segment) -> Option<Arc<Coded>
     (!before.is_split_by(offset) && !before.is_split_by(end)).then(|| after.into())
 }
 
-/// Returns `None` if the header has no place for the names or the answer.
+/// Returns `None` if the header has no place for the names.
 #[inline(always)]
 fn header_of(
     op: &Op,
     order: Order,
     (offset, size_before): (u64, u64),
     info: Info,
-    answer: &Remembered,
+    result: Inline,
 ) -> Option<WriteHeader> {
     op.object.key.is_empty().then_some(WriteHeader {
         pgid: op.pgid,
@@ -105,7 +105,7 @@ fn header_of(
         hash: op.object.hash,
         namespace: Inline::of(op.object.namespace.as_bytes())?,
         name: Inline::of(op.object.name.as_bytes())?,
-        result: answer.encode_inline()?,
+        result,
     })
 }
 
@@ -153,8 +153,8 @@ impl Osd {
             Some(before) => Some(coded_after(before, offset, data).ok_or(Declined::PartialBlock)?),
             None => None,
         };
-        let header =
-            header_of(op, order, (offset, state.size()), info, &remembered).ok_or(Declined::TooLarge)?;
+        let result = remembered.encode_inline(&mut group.results).ok_or(Declined::TooLarge)?;
+        let header = header_of(op, order, (offset, state.size()), info, result).ok_or(Declined::TooLarge)?;
         if !header.fits(data, self.config.record_bytes_max) {
             return Err(Declined::TooLarge);
         }
