@@ -18,6 +18,7 @@ pub mod checked;
 pub(crate) mod crypt;
 pub(crate) mod fetch;
 pub mod file;
+pub(crate) mod frames;
 mod holder;
 mod lock;
 mod log_unit;

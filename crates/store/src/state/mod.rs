@@ -13,7 +13,6 @@ mod delta_list;
 mod evicted;
 mod family;
 mod fast_path;
-mod frames;
 mod journal;
 mod journal_entries;
 mod locate;

@@ -7,7 +7,7 @@
 //! A block is either in memory or evicted, never both. A checkpoint waits for the former, and stores the latter.
 
 use super::evicted::Evicted;
-use super::frames::Frames;
+use crate::device::frames::Frames;
 use crate::format::evicted;
 use crate::limits::BLOCK_BYTES;
 use rustc_hash::FxHashMap;
