@@ -340,7 +340,7 @@ impl Dump {
                 let others = others + self.state.relatives(nid, offset / BLOCK_BYTES)?;
                 let refs = others + if slot.shared { self.state.refs(slot.unit)? } else { 1 };
                 let in_log = u64::from(
-                    self.state.pending.get(slot.unit).is_some()
+                    self.state.pending.contains(slot.unit)
                         || self.state.pending.evicted().position(slot.unit).is_some(),
                 );
                 let crc = format!("{:08x}", self.state.located(*slot)?.crc);

@@ -126,6 +126,8 @@ pub enum WriteBuf {
     Final(AlignedBuf),
     /// Suitably aligned bytes of another owner. They are held until the write completes, and not copied.
     Shared(Bytes),
+    /// The same, with content that is encrypted already if the store is.
+    Lent(super::LentBlocks),
 }
 
 impl WriteBuf {
@@ -133,7 +135,7 @@ impl WriteBuf {
     pub fn into_own(self) -> Option<AlignedBuf> {
         match self {
             WriteBuf::Own(buf) | WriteBuf::Final(buf) => Some(buf),
-            WriteBuf::Shared(_) => None,
+            WriteBuf::Shared(_) | WriteBuf::Lent(_) => None,
         }
     }
 }
@@ -150,6 +152,7 @@ impl Deref for WriteBuf {
         match self {
             WriteBuf::Own(buf) | WriteBuf::Final(buf) => buf,
             WriteBuf::Shared(bytes) => bytes,
+            WriteBuf::Lent(blocks) => blocks,
         }
     }
 }

@@ -9,7 +9,11 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
-const BLOCK: usize = crate::limits::BLOCK_BYTES as usize;
+/// The ciphers that encrypt and decrypt with a key.
+pub(crate) fn ciphers(key: &DiskKey) -> [Xts; 2] {
+    let key = key.for_cipher();
+    [Direction::Encrypt, Direction::Decrypt].map(|direction| Xts::new(&key, direction))
+}
 
 /// Both directions of one key, and the blocks that they leave out.
 struct Cipher {
@@ -20,8 +24,7 @@ struct Cipher {
 
 impl Cipher {
     fn new(key: &DiskKey, superblock: &Superblock) -> Self {
-        let key = key.for_cipher();
-        let (encrypt, decrypt) = (Xts::new(&key, Direction::Encrypt), Xts::new(&key, Direction::Decrypt));
+        let [encrypt, decrypt] = ciphers(key);
         Cipher { encrypt, decrypt, superblocks: superblock.places() }
     }
 
@@ -162,8 +165,6 @@ pub(crate) struct Crypt<D> {
     pool: BufferPool,
     /// The offsets of the reads in flight, by tag. The engine's tags are small.
     reads: Vec<Option<u64>>,
-    /// Buffers of one block that [`Self::gather`] has made. The pool would take its lock twice for each.
-    spare: Vec<AlignedBuf>,
 }
 
 impl<D: Device> Crypt<D> {
@@ -177,7 +178,7 @@ impl<D: Device> Crypt<D> {
     ) -> Result<Self, StoreError> {
         let blocking = unlock(&device.blocking(), superblock, key)?;
         let cipher = superblock.key(key)?.map(|key| Cipher::new(&key, superblock));
-        Ok(Crypt { device, blocking, cipher, pool, reads: Vec::new(), spare: Vec::new() })
+        Ok(Crypt { device, blocking, cipher, pool, reads: Vec::new() })
     }
 
     /// The device below, which has the ciphertext.
@@ -205,28 +206,6 @@ impl<D: Device> Crypt<D> {
         buf.into()
     }
 
-    /// The source of a write of adjacent data blocks. The cipher reads them where they are, which saves a copy.
-    pub fn gather<'a>(&mut self, offset: u64, blocks: impl ExactSizeIterator<Item = &'a [u8]>) -> WriteBuf {
-        let spare = self.spare.pop_if(|_| blocks.len() == 1);
-        let mut buf = spare.unwrap_or_else(|| self.pool.get(blocks.len() * BLOCK));
-        for (at, from) in blocks.enumerate() {
-            let to = &mut buf[at * BLOCK..][..BLOCK];
-            match &mut self.cipher {
-                Some(cipher) => cipher.encrypt.copy(offset + (at * BLOCK) as u64, from, to),
-                None => to.copy_from_slice(from),
-            }
-        }
-        WriteBuf::Final(buf)
-    }
-
-    /// Keeps a buffer of [`Self::gather`] for the next write.
-    #[inline]
-    pub fn reuse(&mut self, buf: AlignedBuf) {
-        if buf.len() == BLOCK {
-            self.spare.push(buf);
-        }
-    }
-
     /// See [`Device::submit`].
     #[inline]
     pub fn submit(&mut self, tag: u64, mut io: Io) {
@@ -238,7 +217,7 @@ impl<D: Device> Crypt<D> {
                     }
                     self.reads[tag as usize] = Some(*offset);
                 }
-                Io::Write { buf: WriteBuf::Final(_), .. } => {}
+                Io::Write { buf: WriteBuf::Final(_) | WriteBuf::Lent(_), .. } => {}
                 Io::Write { offset, buf: WriteBuf::Own(buf), .. } => cipher.encrypt(*offset, buf),
                 Io::Write { offset, buf, .. } => {
                     let mut encrypted = self.pool.get(buf.len());

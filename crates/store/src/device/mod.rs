@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use buffer::{AlignedBuf, BufferPool, WriteBuf};
+pub use frames::LentBlocks;
 
 /// Properties of the medium, read once at open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

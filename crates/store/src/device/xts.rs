@@ -1,6 +1,7 @@
 //! AES-256-XTS (IEEE 1619) by device offset. `aws-lc-rs` has no XTS, so this module calls AWS-LC itself.
 
 use aws_lc_sys as lc;
+use std::mem::MaybeUninit;
 use std::ptr::{NonNull, null, null_mut};
 
 /// The data unit. Its number on the device is the tweak.
@@ -51,6 +52,12 @@ impl Xts {
         unsafe { self.run(offset, from.as_ptr(), to.as_mut_ptr(), to.len()) }
     }
 
+    /// As [`Self::copy`], for one unit and memory without content.
+    pub fn fill(&mut self, offset: u64, from: &[u8; UNIT], to: &mut MaybeUninit<[u8; UNIT]>) {
+        // SAFETY: both are valid for a unit, and a mutable reference overlaps no other.
+        unsafe { self.run(offset, from.as_ptr(), to.as_mut_ptr().cast(), UNIT) }
+    }
+
     /// # Safety
     /// `from` and `to` are valid for `len` bytes, and either equal or disjoint.
     unsafe fn run(&mut self, offset: u64, from: *const u8, to: *mut u8, len: usize) {
@@ -77,7 +84,7 @@ impl Xts {
     /// As for [`Self::run`], and `skip + len` is at most a unit.
     #[inline(never)]
     unsafe fn within_unit(&mut self, number: u64, skip: usize, from: *const u8, to: *mut u8, len: usize) {
-        let mut unit = std::mem::MaybeUninit::<[u8; UNIT]>::uninit();
+        let mut unit = MaybeUninit::<[u8; UNIT]>::uninit();
         let start = unit.as_mut_ptr().cast::<u8>();
         // SAFETY: the first `skip + len` bytes of the unit are written before they are read.
         unsafe {

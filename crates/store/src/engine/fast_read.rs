@@ -35,7 +35,7 @@ impl<D: Device> Engine<D> {
         let Some(mut slots) = self.locate(&request) else { return Err(request) };
         let state = &mut self.state;
         let is_in_memory =
-            |slot: &&Slot| state.pending.get(slot.unit).is_some() || state.read_cache.contains(slot.unit);
+            |slot: &&Slot| state.pending.contains(slot.unit) || state.read_cache.contains(slot.unit);
         let (in_memory, len) = (slots.iter().filter(is_in_memory).count(), request.len as usize);
         if in_memory == 0 && slots.is_sorted_by(|a, b| state.are_adjacent(a.unit, b.unit)) {
             let (offset, since) = (state.content_offset(slots[0].unit), state.read_cache.changes());
@@ -52,9 +52,10 @@ impl<D: Device> Engine<D> {
         }
         let (mut buf, mut checksums) = (self.pool.get(len), Vec::with_capacity(slots.len()));
         for (slot, block) in slots.iter().zip(buf.as_chunks_mut::<BLOCK>().0) {
-            let logged = state.pending.get(slot.unit);
-            let Some(data) = logged.or_else(|| state.read_cache.get(slot.unit)) else { return Err(request) };
-            block.copy_from_slice(data);
+            if !state.pending.read(slot.unit, block) {
+                let Some(data) = state.read_cache.get(slot.unit) else { return Err(request) };
+                block.copy_from_slice(data);
+            }
             // It was verified when it came into memory.
             checksums.push(state.cached(*slot).map_or_else(|| crc32fast::hash(block), |slot| slot.crc));
         }

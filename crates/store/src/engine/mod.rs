@@ -482,9 +482,9 @@ impl<D: Device> Engine<D> {
             },
             Purpose::WriteBack(due) => {
                 self.writebacks -= 1;
-                buf.into_iter().for_each(|buf| self.device.reuse(buf));
                 if self.wrote("write data", due.start * BLOCK_BYTES, result) {
-                    due.for_each(|unit| self.state.pending.written(unit));
+                    // Backwards, so that the next blocks get adjacent frames again.
+                    due.rev().for_each(|unit| self.state.pending.written(unit));
                 }
             }
             Purpose::Sweep { number } => self.sweep_read(number, result.ok().and(buf)),

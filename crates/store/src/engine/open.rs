@@ -246,6 +246,9 @@ impl<D: Device> Engine<D> {
             .into_iter()
             .for_each(|place| state.index().mirroring.count_repair("the store's layout", place));
         state.keeps_damage = options.keeps_damage;
+        if let Some(key) = superblock.key(key)? {
+            state.pending.encrypt(crate::device::crypt::ciphers(&key));
+        }
         if let Some(offset) = log.torn {
             // Later writes could give its blocks the right content, and so bring it back.
             let failed =

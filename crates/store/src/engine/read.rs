@@ -287,9 +287,7 @@ impl<D: Device> Engine<D> {
         let mut done = 0;
         for run in runs {
             if active.tries < TRIES_MAX && self.is_read_whole(run, !active.request.bypass_cache) {
-                let logged = |(at, slot): (usize, &Located)| {
-                    Some((at, Bytes::copy_from_slice(self.state.pending.get(slot.unit)?)))
-                };
+                let logged = |(at, slot): (usize, &Located)| Some((at, self.state.pending.get(slot.unit)?));
                 let logged = run.iter().enumerate().filter_map(logged).collect();
                 let offset = self.state.content_offset(run[0].unit);
                 active.pieces.push(Piece::Device { slots: run.to_vec(), offset, logged, buf: None });
@@ -311,7 +309,7 @@ impl<D: Device> Engine<D> {
         let (mut gaps, mut missing, mut is_in_gap) = (0, 0, false);
         run.iter().any(|slot| {
             let is_in_memory = (uses_cache && self.state.read_cache.contains(slot.unit))
-                || self.state.pending.get(slot.unit).is_some();
+                || self.state.pending.contains(slot.unit);
             gaps += usize::from(!is_in_memory && !is_in_gap);
             missing += usize::from(!is_in_memory);
             is_in_gap = !is_in_memory;
@@ -334,7 +332,7 @@ impl<D: Device> Engine<D> {
                 _ => active.pieces.push(Piece::Hole { blocks: 1 }),
             }
         } else if let Some(data) = self.state.pending.get(slot.unit) {
-            active.pieces.push(Piece::Memory { data: Bytes::copy_from_slice(data), crc: slot.crc });
+            active.pieces.push(Piece::Memory { data, crc: slot.crc });
         } else if !active.request.bypass_cache
             && let Some(content) = self.state.read_cache.get(slot.unit)
         {
@@ -430,7 +428,7 @@ impl<D: Device> Engine<D> {
             active.tries += 1;
             let is_still_there =
                 self.state.locate(active.nid, block..block + 1).is_ok_and(|now| now[0] == slot)
-                    && self.state.pending.get(slot.unit).is_none()
+                    && !self.state.pending.contains(slot.unit)
                     && self.state.content_offset(slot.unit) == read_at;
             if !is_still_there {
                 // It was overwritten or moved during the read.

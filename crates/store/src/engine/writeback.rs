@@ -47,8 +47,8 @@ impl<D: Device> Engine<D> {
                 return;
             }
             let offset = due.start * BLOCK_BYTES;
-            let buf = self.device.gather(offset, self.state.pending.due());
-            self.counters.writeback_bytes += buf.len() as u64;
+            let buf = self.state.pending.write_buf(&self.pool);
+            self.counters.writeback_bytes += due.end * BLOCK_BYTES - offset;
             self.writebacks += 1;
             self.queue_io(Purpose::WriteBack(due), Io::Write { offset, buf, durable: false });
         }

@@ -74,7 +74,7 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
     // durable before any block is overwritten.
     device.sync().map_err(flush_error)?;
     let most = WRITEBACK_BYTES_MAX / BLOCK_BYTES as usize;
-    let mut buf = Vec::with_capacity(WRITEBACK_BYTES_MAX);
+    let pool = crate::device::BufferPool::default();
     loop {
         let due = state.pending.next_in_background(most, last_seq);
         if due.is_empty() {
@@ -83,9 +83,7 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
             }
             break;
         }
-        buf.clear();
-        state.pending.due().for_each(|block| buf.extend_from_slice(block));
-        let offset = due.start * BLOCK_BYTES;
+        let (offset, buf) = (due.start * BLOCK_BYTES, state.pending.write_buf(&pool));
         device.write_at(offset, &buf).map_err(device_error("write data", offset))?;
         due.for_each(|unit| state.pending.written(unit));
     }

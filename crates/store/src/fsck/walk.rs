@@ -373,7 +373,7 @@ impl Walker<'_> {
             let (offset, device_offset) = (*offset, slot.unit * BLOCK_BYTES);
             // If the log has newer content for the block, verify that.
             let found = match self.state.pending.get(slot.unit) {
-                Some(data) => crc32fast::hash(data),
+                Some(data) => crc32fast::hash(&data),
                 None => {
                     // One bad sector fails the whole read. In that case read each block on its own.
                     let at = self.state.content_offset(slot.unit);

@@ -117,7 +117,7 @@ impl State {
             return Ok(Bytes::from_static(&[0; BLOCK_BYTES as usize]));
         }
         if let Some(data) = self.pending.get(slot.unit) {
-            return Ok(Bytes::copy_from_slice(data));
+            return Ok(data);
         }
         if let Some((first, data)) = self.arriving.range(..=slot.unit).next_back() {
             let at = ((slot.unit - first) * BLOCK_BYTES) as usize;

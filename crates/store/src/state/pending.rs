@@ -8,8 +8,11 @@
 
 use super::evicted::Evicted;
 use crate::device::frames::Frames;
+use crate::device::xts::Xts;
+use crate::device::{BufferPool, WriteBuf};
 use crate::format::evicted;
 use crate::limits::BLOCK_BYTES;
+use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -62,15 +65,41 @@ impl Pending {
         Pending { evicted, ..Pending::default() }
     }
 
-    /// Content of a block, if it is in memory.
-    pub fn get(&self, unit: u64) -> Option<&[u8]> {
-        Some(self.frames.get(self.blocks.get(&unit)?.current?.frame))
+    /// Keeps the blocks encrypted from now on. No write-back has begun.
+    pub fn encrypt(&mut self, ciphers: [Xts; 2]) {
+        debug_assert!(self.cut.is_none());
+        let used = self.blocks.iter().filter_map(|(unit, block)| Some((block.current?.frame, *unit)));
+        self.frames.encrypt(ciphers, used);
     }
 
-    /// Content of the blocks that have just been chosen for a write.
     #[inline]
-    pub fn due(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        self.due.iter().map(|frame| self.frames.get(*frame))
+    fn frame(&self, unit: u64) -> Option<u32> {
+        Some(self.blocks.get(&unit)?.current?.frame)
+    }
+
+    /// Whether the content of a block is in memory.
+    #[inline]
+    pub fn contains(&self, unit: u64) -> bool {
+        self.frame(unit).is_some()
+    }
+
+    /// Copies the content of a block, if it is in memory.
+    pub fn read(&self, unit: u64, out: &mut [u8]) -> bool {
+        self.frame(unit).map(|frame| self.frames.read(frame, unit, out)).is_some()
+    }
+
+    /// The same, into new memory.
+    pub fn get(&self, unit: u64) -> Option<Bytes> {
+        let frame = self.frame(unit)?;
+        let mut content = vec![0; BLOCK_BYTES as usize];
+        self.frames.read(frame, unit, &mut content);
+        Some(content.into())
+    }
+
+    /// The blocks that have just been chosen for a write.
+    #[inline]
+    pub fn write_buf(&mut self, pool: &BufferPool) -> WriteBuf {
+        self.frames.write_buf(&self.due, pool)
     }
 
     /// Sets the content of a block, as written by transaction `seq`.
@@ -84,7 +113,8 @@ impl Pending {
     fn keep(&mut self, unit: u64, content: &[u8], crc: u32, seq: u64) {
         let block = self.blocks.entry(unit).or_default();
         let old = retire(block, self.cut);
-        block.current = Some(Version { frame: self.frames.insert(content), crc, seq });
+        let frame = self.frames.insert(unit, content.try_into().expect("a whole block"));
+        block.current = Some(Version { frame, crc, seq });
         old.into_iter().for_each(|old| self.frames.remove(old.frame));
     }
 
@@ -139,7 +169,8 @@ impl Pending {
     fn release_if_empty(&mut self) {
         if self.is_empty() {
             // The table stays: it takes a fiftieth of the frames' memory, and each round would grow it again.
-            (self.frames, self.sweep, self.logged) = Default::default();
+            self.frames.release();
+            (self.sweep, self.logged) = Default::default();
         }
     }
 
@@ -344,7 +375,7 @@ mod tests {
         assert_eq!(pending.get(7), None);
         assert!(!pending.is_checkpoint_in_place());
         assert_eq!(pending.next_for_checkpoint(8, 3), 7..8);
-        assert!(pending.due().eq([&block(1)[..]]));
+        assert_eq!(*pending.write_buf(&BufferPool::default()), block(1));
         assert!(!pending.is_checkpoint_in_place());
         pending.written(7);
         assert!(pending.is_checkpoint_in_place() && pending.blocks.is_empty());
@@ -360,9 +391,9 @@ mod tests {
         pending.insert(7, &block(2), 0, 2);
         assert!(pending.next_in_background(8, 2).is_empty());
         pending.written(7);
-        assert_eq!(pending.get(7), Some(&block(2)[..]));
+        assert_eq!(pending.get(7), Some(block(2).into()));
         assert_eq!(pending.next_in_background(8, 2), 7..8);
-        assert!(pending.due().eq([&block(2)[..]]));
+        assert_eq!(*pending.write_buf(&BufferPool::default()), block(2));
         assert_eq!(pending.bytes(), BLOCK_BYTES as usize);
     }
 }
