@@ -7,4 +7,3 @@ pub mod daemon;
 pub mod message;
 pub mod object;
 pub mod persist;
-mod sorted_map;

@@ -2,9 +2,8 @@
 //! update it, and operations and log entries share its name.
 
 use crate::object::ObjectState;
-use crate::sorted_map::SortedMap;
 use cairn_pg::ObjectKey;
-use cairn_types::{ObjectId, PgId, SnapId};
+use cairn_types::{ObjectId, PgId, SnapId, SortedMap};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 

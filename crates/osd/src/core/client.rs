@@ -7,11 +7,12 @@ use super::slow_ops::{NOT_YET, Stages};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Inline, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
-use crate::sorted_map::SortedMap;
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
 use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reach, Reply};
-use cairn_types::{Epoch, KeyHash, OP_COST_BYTES, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
+use cairn_types::{
+    Epoch, KeyHash, OP_COST_BYTES, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId, SortedMap,
+};
 use cairn_wire::flat::Flat;
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{Arena, ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};

@@ -85,7 +85,6 @@ pub use space::amount::Amount;
 pub use space::credit::Credit;
 pub use superblock::{Incarnations, Superblock};
 
-use crate::sorted_map::SortedMap;
 use backoff::Backoffs;
 use boot::{Boot, Phase};
 use cache::Cache;
@@ -93,7 +92,7 @@ use cairn_core::RingMap;
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::MapBatch;
 use cairn_pg::{Effect as PgEffect, Event as PgEvent, OpId, Pg};
-use cairn_types::{Epoch, Network, OsdCounters, OsdId, OsdMap, PgId, Unheard};
+use cairn_types::{Epoch, Network, OsdCounters, OsdId, OsdMap, PgId, SortedMap, Unheard};
 use cairn_wire::Lane;
 use ceph::CephClients;
 use client::{Clients, Op};

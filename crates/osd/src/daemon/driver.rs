@@ -15,14 +15,13 @@ use crate::core::{
 };
 use crate::message;
 use crate::persist::{MapsKept, Writer};
-use crate::sorted_map::SortedMap;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::Request;
 use cairn_mon_client::{CallError, MonClient, Update, Wants};
 use cairn_net::polling::{self, Source};
 use cairn_net::{AuthError, CloseReason, ConnectError, Connection, Endpoint, Expect, Receive};
 use cairn_store::{LocalStore, Store};
-use cairn_types::{EntityAddr, EntityName, OsdCounters, OsdId, OsdMap, OsdReport, PgId};
+use cairn_types::{EntityAddr, EntityName, OsdCounters, OsdId, OsdMap, OsdReport, PgId, SortedMap};
 use cairn_wire::{Frame, FrameError, Lane, LaneSet, Payload};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};

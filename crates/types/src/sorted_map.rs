@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// An ordered map in two arrays. The steps of one operation look up the same key, so it tries the last one first.
 #[derive(Debug)]
-pub(crate) struct SortedMap<K, V> {
+pub struct SortedMap<K, V> {
     /// In ascending order.
     keys: Vec<K>,
     values: Vec<V>,
@@ -38,6 +38,10 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
 
     pub fn len(&self) -> usize {
         self.keys.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
@@ -100,23 +104,24 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
 #[cfg(test)]
 mod tests {
     use super::SortedMap;
-    use cairn_store::device::sim::SplitMix64;
+    use proptest::prelude::*;
     use std::collections::BTreeMap;
 
-    #[test]
-    fn it_agrees_with_a_tree() {
-        let (mut map, mut tree, mut rng) = (SortedMap::default(), BTreeMap::new(), SplitMix64::new(1));
-        for step in 0..5000 {
-            let key = rng.below(8);
-            match rng.below(4) {
-                0 => assert_eq!(map.remove(&key), tree.remove(&key)),
-                1 => {
-                    map.insert(key, step);
-                    tree.insert(key, step);
+    proptest! {
+        #[test]
+        fn it_agrees_with_a_tree(steps in prop::collection::vec((0..4, 0..8_u64), 0..200)) {
+            let (mut map, mut tree) = (SortedMap::default(), BTreeMap::new());
+            for (step, (action, key)) in steps.into_iter().enumerate() {
+                match action {
+                    0 => assert_eq!(map.remove(&key), tree.remove(&key)),
+                    1 => {
+                        map.insert(key, step);
+                        tree.insert(key, step);
+                    }
+                    _ => assert_eq!(map.get_mut(&key), tree.get_mut(&key)),
                 }
-                _ => assert_eq!(map.get_mut(&key), tree.get_mut(&key)),
+                assert!(map.iter().eq(&tree));
             }
-            assert!(map.iter().eq(&tree));
         }
     }
 }
