@@ -112,12 +112,12 @@ const COUNTER_MAX: u64 = u64::MAX / 2;
 impl PeerWrite {
     #[inline(always)]
     fn checked(
-        self,
-        frame: &Frame,
+        &self,
+        payload: Payload,
         coded: Option<std::sync::Arc<cairn_coding::Coded>>,
     ) -> Result<PeerMessage, PeerMessageError> {
-        let PeerWrite { seq, header } = self;
-        let why = match frame.payload().segments() {
+        let header = &self.header;
+        let why = match payload.into_segment() {
             _ if header.order.version <= header.order.follows
                 || header.order.version.version > COUNTER_MAX =>
             {
@@ -126,8 +126,8 @@ impl PeerWrite {
             _ if !header.namespace.is_text() || !header.name.is_text() => {
                 "it names an object that the group cannot have"
             }
-            [data] if header.fits(data, RECORD_BYTES_MAX) => {
-                return Ok(PeerMessage::Write { seq, header, data: data.clone(), coded });
+            Some(data) if header.fits(&data, RECORD_BYTES_MAX) => {
+                return Ok(PeerMessage::Write { seq: self.seq, header: *header, data, coded });
             }
             _ => "its data is not one range of an object",
         };
@@ -154,6 +154,8 @@ fn deserialize_writes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Durab
 }
 
 impl Flat for PeerDurable {
+    const LEN_MIN: usize = 16;
+
     fn put(&self, out: &mut &mut [u8]) -> Option<()> {
         self.seq.put(out)?;
         (self.writes.len() as u64).put(out)?;
@@ -294,7 +296,9 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
 pub fn from_frame(lane: Lane, frame: Frame) -> Result<PeerMessage, PeerMessageError> {
     let kind = frame.kind();
     match (kind, lane) {
-        (PeerWrite::KIND, Lane::Client) => return frame.flat_message::<PeerWrite>()?.checked(&frame, None),
+        (PeerWrite::KIND, Lane::Client) => {
+            return frame.flat_message::<PeerWrite>()?.checked(frame.into_payload(), None);
+        }
         (PeerCodedWrite::KIND, Lane::Client) => return PeerCodedWrite::from_frame(&frame),
         (PeerShelf::KIND, _) => return PeerShelf::from_frame(lane, frame),
         (PeerDurable::KIND, Lane::Client) => return PeerDurable::from_frame(&frame),

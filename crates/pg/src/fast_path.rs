@@ -45,8 +45,15 @@ pub enum Stored {
 }
 
 impl Pg {
-    /// The value of `allows_fast_path`. Nothing in this module changes it.
-    pub(crate) fn has_only_ops(&self) -> bool {
+    /// Computes what only an event of the general path can change.
+    pub(crate) fn prepare_fast_path(&mut self) {
+        self.allows_fast_path = self.has_only_ops();
+        if self.allows_fast_path {
+            self.fast_copies = [self.whoami].into_iter().chain(self.replicas()).collect();
+        }
+    }
+
+    fn has_only_ops(&self) -> bool {
         let is_settled = |map| unsettled(map).is_none();
         let is_at_rest = match self.state {
             State::Active => {
@@ -146,11 +153,18 @@ impl Pg {
     }
 
     /// The other copies.
-    pub fn replicas(&self) -> impl Iterator<Item = OsdId> {
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = OsdId> {
         self.peering.peers.keys().copied()
     }
 
-    /// Logs the write that was just ordered. The caller sends it to all [`Pg::replicas`], and stores it with
+    /// The copies to which a write that was just ordered goes.
+    #[inline]
+    pub fn fast_replicas(&self) -> &[OsdId] {
+        debug_assert!(self.replicas().eq(self.fast_copies[1..].iter().copied()));
+        &self.fast_copies[1..]
+    }
+
+    /// Logs the write that was just ordered. The caller sends it to all [`Pg::fast_replicas`], and stores it with
     /// [`Pg::info`].
     #[inline]
     pub fn log_fast_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
@@ -159,7 +173,7 @@ impl Pg {
     }
 
     /// Whether this replica would only log and store a write of its primary.
-    #[inline]
+    #[inline(always)]
     pub fn accepts_fast_write(
         &mut self,
         now: Now,
@@ -187,7 +201,7 @@ impl Pg {
 
     #[inline(always)]
     fn append_fast_write(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
-        self.log.append(entry.clone());
+        self.log.append_with_own_name(entry.clone());
         self.begin_transaction(Some(then))
     }
 

@@ -161,6 +161,8 @@ pub struct Pg {
     last_report: Option<LastReport>,
     /// Whether operations may take the fast path. Each event of the general path computes it.
     allows_fast_path: bool,
+    /// While they may: this OSD, and then the other copies.
+    fast_copies: SmallVec<OsdId, 4>,
     out: Vec<Effect>,
 }
 
@@ -284,7 +286,7 @@ impl Core for Pg {
             }
         }
         self.report();
-        self.allows_fast_path = self.has_only_ops();
+        self.prepare_fast_path();
         std::mem::swap(&mut self.out, effects);
         self.assert_invariants();
     }
@@ -354,6 +356,7 @@ impl Pg {
             after_persist: VecDeque::new(),
             last_report: None,
             allows_fast_path: false,
+            fast_copies: Default::default(),
             out: Vec::new(),
         };
         pg.disown_children();

@@ -19,7 +19,7 @@ pub(crate) const TRIM_STEP: usize = 256;
 /// Number of entries that are dropped together, or a sixteenth of the log if that is fewer. If they were
 /// dropped one by one, each change would have to find and remove an old entry that is no longer cached, on
 /// every copy.
-const TRIM_TOGETHER: usize = 100;
+const TRIM_TOGETHER: usize = 200;
 
 /// Effect of an entry on its object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub enum EntryNote {
 }
 
 /// Log entry: one change of one object.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
     /// Position in the history.
     pub version: Version,
@@ -73,6 +73,14 @@ pub struct LogEntry {
     /// Further facts about the change.
     #[serde(default, with = "Since::<4>")]
     pub note: EntryNote,
+}
+
+/// The derived one stays a call, and takes three times the instructions.
+impl Clone for LogEntry {
+    #[inline(always)]
+    fn clone(&self) -> LogEntry {
+        LogEntry { object: self.object.clone(), result: self.result.clone(), ..*self }
+    }
 }
 
 impl LogEntry {
@@ -225,13 +233,7 @@ impl PgLog {
     /// Creates a log from stored entries. Call [`PgLog::set_tally`] afterwards.
     pub fn from_parts(tail: Version, entries: impl IntoIterator<Item = LogEntry>) -> PgLog {
         let mut log = PgLog { tail, head: tail, ..PgLog::default() };
-        for mut entry in entries {
-            // Shared names take less memory, and compare faster.
-            if let Some((known, _)) = log.objects.get_key_value(&entry.object) {
-                entry.object = known.clone();
-            }
-            log.append(entry);
-        }
+        entries.into_iter().for_each(|entry| log.append(entry));
         log
     }
 
@@ -271,17 +273,23 @@ impl PgLog {
     }
 
     /// Index of the first entry that is not older than `version`.
-    #[inline]
+    #[inline(always)]
     fn position(&self, version: Version) -> usize {
         // Versions rarely skip a number, so there is nothing to search.
         let first = self.entries.front().map_or(0, |entry| entry.version.version);
         let guess = version.version.saturating_sub(first) as usize;
         match self.entries.get(guess) {
             Some(entry) if entry.version == version => guess,
-            _ => self.entries.partition_point(|entry| entry.version < version),
+            _ => self.search(version),
         }
     }
 
+    #[inline(never)]
+    fn search(&self, version: Version) -> usize {
+        self.entries.partition_point(|entry| entry.version < version)
+    }
+
+    #[inline]
     pub fn get(&self, version: Version) -> Option<&LogEntry> {
         self.entries.get(self.position(version)).filter(|entry| entry.version == version)
     }
@@ -314,8 +322,17 @@ impl PgLog {
         self.newest_of(object).map(LogEntry::leaves)
     }
 
-    #[inline]
-    pub fn append(&mut self, entry: LogEntry) {
+    pub fn append(&mut self, mut entry: LogEntry) {
+        // Shared names take less memory, and compare faster.
+        if let Some((known, _)) = self.objects.get_key_value(&entry.object) {
+            entry.object = known.clone();
+        }
+        self.append_with_own_name(entry);
+    }
+
+    /// For an entry that probably shares its object's name with the earlier ones.
+    #[inline(always)]
+    pub(crate) fn append_with_own_name(&mut self, entry: LogEntry) {
         assert!(entry.version > self.head, "entry {} after head {}", entry.version, self.head);
         self.head = entry.version;
         self.index(&entry);

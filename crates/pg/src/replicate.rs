@@ -225,8 +225,10 @@ impl Pg {
         if self.replication.fast_writes == FAST_WRITES_MAX {
             self.adopt_fast_writes();
         }
-        let mut waiting = SmallVec::from([self.whoami]);
-        self.replicas().for_each(|osd| waiting.push(osd));
+        let waiting = match self.fast_copies[..] {
+            [own, second, third] => [own, second, third].into(),
+            _ => self.fast_copies.clone(),
+        };
         self.replication.fast_writes += 1;
         self.await_copies(InFlight {
             first: entry.version,
@@ -409,18 +411,24 @@ impl Pg {
 
     /// Version up to which the log may be trimmed. Copies that are absent or behind recover by log. So it is
     /// trimmed only when it is long, less if a copy needs it, and never beyond what all copies have durably.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn trim_point(&self) -> Version {
+        let shortest = self.config.log_min_entries.min(self.config.log_max_entries);
+        if Canary::TrimLogTooFar.is_on() || self.log.trim_point(shortest, self.config.log_bytes_max).is_some()
+        {
+            return self.trim_point_of_long_log();
+        }
+        self.log.tail()
+    }
+
+    #[inline(never)]
+    fn trim_point_of_long_log(&self) -> Version {
         if Canary::TrimLogTooFar.is_on() {
             let excess = self.log.len().saturating_sub(2);
             return excess
                 .checked_sub(1)
                 .and_then(|at| self.log.iter().nth(at))
                 .map_or(self.log.tail(), |e| e.version);
-        }
-        let shortest = self.config.log_min_entries.min(self.config.log_max_entries);
-        if self.log.trim_point(shortest, self.config.log_bytes_max).is_none() {
-            return self.log.tail();
         }
         let behind = self.degraded_copies() > 0
             || !self.missing.is_empty()

@@ -5,7 +5,7 @@
 //! object's own pool. The objects of a group thus have the order that a split of the group and backfill need.
 
 use bytes::Bytes;
-use cairn_types::{ObjectId, PgId, PoolId, ShardId, SnapId};
+use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, ShardId, SnapId};
 use smallvec::SmallVec;
 
 /// A key used only for lookups. The names of image objects are short enough to need no allocation.
@@ -77,10 +77,10 @@ pub fn object_key_buf(pg: PgId, object: &ObjectId) -> KeyBuf {
 
 /// Whether a key is that of an object. It may be false for names with a zero byte.
 #[inline(always)]
-pub fn is_key_of(key: &[u8], pg: PgId, object: &ObjectId) -> bool {
+pub fn is_key_of(key: &[u8], pg: PgId, object: &ObjectKey) -> bool {
     // No text has the byte 255, so a zero within a name matches nothing but an end mark, and a key has only three.
     let names = || {
-        let rest = key.strip_prefix(&pg_key(pg))?.strip_prefix(&object.hash.reverse_bits().to_be_bytes())?;
+        let rest = key.strip_prefix(&pg_key(pg))?.strip_prefix(&object.reversed_hash().to_be_bytes())?;
         let rest = rest.strip_suffix(&pool_bytes(object.pool))?.strip_suffix(&object.snap.0.to_be_bytes())?;
         after_name(after_name(after_name(rest, &object.namespace)?, &object.key)?, &object.name)
     };

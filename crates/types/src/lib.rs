@@ -73,7 +73,7 @@ pub use session::{HostName, ParseHostNameError, SessionId};
 pub use shared_map::{Change, Changes, SharedMap};
 pub use shell::ShellWord;
 pub use snap_ranges::SnapRanges;
-pub use sorted_map::SortedMap;
+pub use sorted_map::{Numbered, SortedMap};
 pub use space::{Shortage, SpaceStat};
 pub use time::{DAY_MS, ParseTimestampError, Timestamp};
 pub use weight::Weight;

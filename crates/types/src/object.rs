@@ -62,6 +62,12 @@ impl ObjectKey {
         ObjectKey { order: object.hash.reverse_bits(), id: Arc::new(object) }
     }
 
+    /// The placement hash with its bits reversed.
+    #[inline]
+    pub fn reversed_hash(&self) -> u32 {
+        self.order
+    }
+
     /// Whether both are versions of the same object.
     #[inline]
     pub fn has_name_of(&self, object: &ObjectId) -> bool {

@@ -1,39 +1,75 @@
 //! A map for few keys that rarely change, such as groups and connections.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use crate::{OsdId, PgId};
+use std::fmt;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
-/// An ordered map in two arrays. The steps of one operation look up the same key, so it tries the last one first.
-#[derive(Debug)]
+/// Several times the groups of an OSD.
+const HINTS: usize = 1024;
+
+/// A key of a [`SortedMap`].
+pub trait Numbered: Ord + Copy {
+    /// A number in whose low bits most keys of a map differ.
+    fn number(self) -> usize;
+}
+
+impl Numbered for OsdId {
+    #[inline]
+    fn number(self) -> usize {
+        self.0 as usize
+    }
+}
+
+impl Numbered for PgId {
+    #[inline]
+    fn number(self) -> usize {
+        (self.seed as usize).wrapping_add((self.pool.0 as usize).wrapping_mul(389))
+    }
+}
+
+/// An ordered map in two arrays. It remembers where it has found a key, so that most lookups need no search.
 pub struct SortedMap<K, V> {
     /// In ascending order.
     keys: Vec<K>,
     values: Vec<V>,
-    /// Index of the last hit. It may be out of date.
-    hint: AtomicUsize,
+    /// Index of the last hit, by the key's number. It may be out of date, or that of another key.
+    hints: Box<[AtomicU16; HINTS]>,
 }
 
 impl<K, V> Default for SortedMap<K, V> {
     fn default() -> Self {
-        SortedMap { keys: Vec::new(), values: Vec::new(), hint: 0.into() }
+        SortedMap {
+            keys: Vec::new(),
+            values: Vec::new(),
+            hints: Box::new([const { AtomicU16::new(0) }; HINTS]),
+        }
     }
 }
 
 impl<K: Clone, V: Clone> Clone for SortedMap<K, V> {
     fn clone(&self) -> Self {
-        SortedMap { keys: self.keys.clone(), values: self.values.clone(), hint: 0.into() }
+        SortedMap { keys: self.keys.clone(), values: self.values.clone(), ..SortedMap::default() }
     }
 }
 
-impl<K: Ord + Copy, V> SortedMap<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SortedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.keys.iter().zip(&self.values)).finish()
+    }
+}
+
+impl<K: Numbered, V> SortedMap<K, V> {
     #[inline(always)]
     fn find(&self, key: &K) -> Result<usize, usize> {
-        let hint = self.hint.load(Relaxed);
-        if self.keys.get(hint) == Some(key) { Ok(hint) } else { self.search(*key) }
+        let hint = self.hints[key.number() % HINTS].load(Relaxed).into();
+        if self.keys.get::<usize>(hint) == Some(key) { Ok(hint) } else { self.search(*key) }
     }
 
-    #[inline(never)]
+    #[cold]
     fn search(&self, key: K) -> Result<usize, usize> {
-        self.keys.binary_search(&key).inspect(|at| self.hint.store(*at, Relaxed))
+        self.keys
+            .binary_search(&key)
+            .inspect(|at| self.hints[key.number() % HINTS].store(*at as u16, Relaxed))
     }
 
     pub fn len(&self) -> usize {
@@ -44,6 +80,7 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
         self.keys.is_empty()
     }
 
+    #[inline]
     pub fn contains_key(&self, key: &K) -> bool {
         self.find(key).is_ok()
     }
@@ -62,20 +99,21 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
     pub fn insert(&mut self, key: K, value: V) {
         match self.find(&key) {
             Ok(at) => self.values[at] = value,
-            Err(at) => {
-                self.keys.insert(at, key);
-                self.values.insert(at, value);
-            }
+            Err(at) => _ = self.insert_at(at, key, || value),
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get_or_insert_with(&mut self, key: K, new: impl FnOnce() -> V) -> &mut V {
-        let at = self.find(&key).unwrap_or_else(|at| {
-            self.insert(key, new());
-            at
-        });
+        let at = self.find(&key).unwrap_or_else(|at| self.insert_at(at, key, new));
         &mut self.values[at]
+    }
+
+    #[cold]
+    fn insert_at(&mut self, at: usize, key: K, new: impl FnOnce() -> V) -> usize {
+        self.values.insert(at, new());
+        self.keys.insert(at, key);
+        at
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
@@ -84,12 +122,22 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
         Some(self.values.remove(at))
     }
 
+    /// Removes and returns the values for which `is_due` holds.
+    pub fn remove_if(&mut self, is_due: impl Fn(&K, &V) -> bool) -> Vec<V> {
+        let due = Vec::from_iter(self.iter().filter(|(key, value)| is_due(key, value)).map(|(key, _)| *key));
+        due.iter().filter_map(|key| self.remove(key)).collect()
+    }
+
     pub fn keys(&self) -> std::slice::Iter<'_, K> {
         self.keys.iter()
     }
 
     pub fn values(&self) -> std::slice::Iter<'_, V> {
         self.values.iter()
+    }
+
+    pub fn values_mut(&mut self) -> std::slice::IterMut<'_, V> {
+        self.values.iter_mut()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
@@ -103,15 +151,17 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use super::SortedMap;
+    use super::{HINTS, OsdId, SortedMap};
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
     proptest! {
         #[test]
-        fn it_agrees_with_a_tree(steps in prop::collection::vec((0..4, 0..8_u64), 0..200)) {
+        fn it_agrees_with_a_tree(steps in prop::collection::vec((0..4, 0..8), 0..200)) {
             let (mut map, mut tree) = (SortedMap::default(), BTreeMap::new());
             for (step, (action, key)) in steps.into_iter().enumerate() {
+                // Pairs of them share a hint.
+                let key = OsdId(key * HINTS as i32 / 4);
                 match action {
                     0 => assert_eq!(map.remove(&key), tree.remove(&key)),
                     1 => {

@@ -13,6 +13,15 @@ const COUNT_MAX: u64 = 64;
 
 /// A value with a fast encoding. That of a message has only fields of the first level.
 pub trait Flat: Sized {
+    /// Length of the shortest encoding. One check for it makes the compiler drop those of the single fields.
+    const LEN_MIN: usize;
+
+    /// [`Self::LEN_MIN`].
+    #[inline(always)]
+    fn len_min(&self) -> usize {
+        Self::LEN_MIN
+    }
+
     /// Writes the value to the front of `out`, and advances that.
     fn put(&self, out: &mut &mut [u8]) -> Option<()>;
 
@@ -20,20 +29,41 @@ pub trait Flat: Sized {
     fn take(input: &mut &[u8]) -> Option<Self>;
 }
 
+/// [`Flat::LEN_MIN`] of a struct's field.
+pub const fn len_min_of<S, T: Flat>(_field: fn(&S) -> &T) -> usize {
+    T::LEN_MIN
+}
+
+/// Reads the next field of a struct, whose fields from this one on take at least `rest` bytes.
+#[inline(always)]
+pub fn take_field<T: Flat>(input: &mut &[u8], rest: &mut usize) -> Option<T> {
+    (input.len() >= *rest).then_some(())?;
+    *rest -= T::LEN_MIN;
+    T::take(input)
+}
+
 /// Implements [`Flat`] for structs. Their fields must be listed in the order of their declaration.
 #[macro_export]
 macro_rules! flat {
     ($($name:ty { $($field:tt),* })*) => {$(
         impl $crate::flat::Flat for $name {
+            const LEN_MIN: usize = 0 $(+ $crate::flat::len_min_of::<Self, _>(|value| &value.$field))*;
+
             #[inline(always)]
             fn put(&self, out: &mut &mut [u8]) -> Option<()> {
-                $($crate::flat::Flat::put(&self.$field, out)?;)*
-                Some(())
+                let mut rest = Self::LEN_MIN;
+                $(
+                    (out.len() >= rest).then_some(())?;
+                    $crate::flat::Flat::put(&self.$field, out)?;
+                    rest -= $crate::flat::Flat::len_min(&self.$field);
+                )*
+                (rest == 0).then_some(())
             }
 
             #[inline(always)]
             fn take(input: &mut &[u8]) -> Option<Self> {
-                Some(Self { $($field: $crate::flat::Flat::take(input)?),* })
+                let mut rest = Self::LEN_MIN;
+                Some(Self { $($field: $crate::flat::take_field(input, &mut rest)?),* })
             }
         }
     )*};
@@ -42,6 +72,8 @@ macro_rules! flat {
 macro_rules! integers {
     ($($name:ty)*) => {$(
         impl Flat for $name {
+            const LEN_MIN: usize = size_of::<Self>();
+
             #[inline(always)]
             fn put(&self, out: &mut &mut [u8]) -> Option<()> {
                 out.split_off_mut(..size_of::<Self>())?.copy_from_slice(&self.to_le_bytes());
@@ -87,6 +119,8 @@ pub fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 impl Flat for String {
+    const LEN_MIN: usize = 8;
+
     #[inline(always)]
     fn put(&self, out: &mut &mut [u8]) -> Option<()> {
         put_bytes(self.as_bytes(), out)
@@ -104,10 +138,15 @@ impl Flat for String {
 #[inline(always)]
 fn put_all<T: Flat>(all: &[T], out: &mut &mut [u8]) -> Option<()> {
     (all.len() as u64).put(out)?;
-    all.iter().try_for_each(|one| one.put(out))
+    for one in all {
+        one.put(out)?;
+    }
+    Some(())
 }
 
 impl<T: Flat> Flat for Vec<T> {
+    const LEN_MIN: usize = 8;
+
     #[inline(always)]
     fn put(&self, out: &mut &mut [u8]) -> Option<()> {
         put_all(self, out)
@@ -130,6 +169,8 @@ impl<T: Flat> Flat for Vec<T> {
 }
 
 impl<T: Flat> Flat for List<T> {
+    const LEN_MIN: usize = 8;
+
     #[inline(always)]
     fn put(&self, out: &mut &mut [u8]) -> Option<()> {
         put_all(self, out)
@@ -146,6 +187,8 @@ const READ: u32 = 1;
 const WRITE: u32 = 4;
 
 impl Flat for Op {
+    const LEN_MIN: usize = 21;
+
     #[inline(always)]
     fn put(&self, out: &mut &mut [u8]) -> Option<()> {
         let (variant, offset, len) = match self.kind {
@@ -171,6 +214,8 @@ impl Flat for Op {
 }
 
 impl Flat for OpOutput {
+    const LEN_MIN: usize = 4;
+
     #[inline(always)]
     fn put(&self, out: &mut &mut [u8]) -> Option<()> {
         match self {

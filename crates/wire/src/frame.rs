@@ -157,7 +157,8 @@ impl Frame {
         if segments.len() > SEGMENTS_MAX {
             return Err(FrameError::TooManySegments { count: segments.len() });
         }
-        let table: usize = segments.iter().map(|s| SEGMENT_ENTRY_LEN + s.sum_bytes().len()).sum();
+        let entry_len = |segment: &Segment| SEGMENT_ENTRY_LEN + segment.sum_bytes().len();
+        let table = if let [one] = segments { entry_len(one) } else { segments.iter().map(entry_len).sum() };
         let (body_len, payload_len) = (table + message.len(), payload.len());
         check_lengths(body_len, payload_len)?;
         Ok(Frame { kind, message, payload, body_len, payload_len })

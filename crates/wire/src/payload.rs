@@ -1,6 +1,7 @@
 //! Data that follows a message, with a checksum for each block.
 
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// Bytes covered by one checksum: one block of the object store.
 pub const BLOCK_LEN: usize = 4096;
@@ -9,7 +10,7 @@ pub const BLOCK_LEN: usize = 4096;
 ///
 /// Blocks are aligned to the object, not to the buffer. `phase` is the offset of the first byte within its
 /// block. The object store can therefore keep the checksums that the client computed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub struct Segment {
     phase: u16,
     data: Bytes,
@@ -17,12 +18,23 @@ pub struct Segment {
     sums: Sums,
 }
 
+impl Clone for Segment {
+    #[inline(always)]
+    fn clone(&self) -> Segment {
+        let sums = match &self.sums {
+            Sums::Few(count, few) => Sums::Few(*count, *few),
+            Sums::Many(many) => Sums::Many(Arc::clone(many)),
+        };
+        Segment { phase: self.phase, data: self.data.clone(), sums }
+    }
+}
+
 /// Those of a short segment need no allocation and no reference count.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(PartialEq, Eq, Debug)]
 enum Sums {
     /// Their number, and zeros after them.
-    Few(u8, [[u8; 4]; Sums::FEW]),
-    Many(Bytes),
+    Few(u32, [[u8; 4]; Sums::FEW]),
+    Many(Arc<[[u8; 4]]>),
 }
 
 impl Sums {
@@ -38,15 +50,14 @@ impl Sums {
         Sums::of_several(count, sums)
     }
 
-    fn of_several(count: usize, sums: impl Iterator<Item = u32>) -> Sums {
+    fn of_several(count: usize, mut sums: impl Iterator<Item = u32>) -> Sums {
         if count > Sums::FEW {
-            let mut many = Vec::with_capacity(4 * count);
-            sums.for_each(|sum| many.extend_from_slice(&sum.to_le_bytes()));
-            return Sums::Many(many.into());
+            // A range has an exact length, so this takes one allocation.
+            return Sums::Many((0..count).map(|_| sums.next().unwrap_or(0).to_le_bytes()).collect());
         }
         let mut few = [[0; 4]; Sums::FEW];
         few.iter_mut().zip(sums).for_each(|(place, sum)| *place = sum.to_le_bytes());
-        Sums::Few(count as u8, few)
+        Sums::Few(count as u32, few)
     }
 }
 
@@ -203,8 +214,8 @@ impl Segment {
     #[inline]
     pub(crate) fn sum_bytes(&self) -> &[u8] {
         match &self.sums {
-            Sums::Few(count, sums) => sums[..usize::from(*count)].as_flattened(),
-            Sums::Many(sums) => sums,
+            Sums::Few(count, sums) => sums[..*count as usize].as_flattened(),
+            Sums::Many(sums) => sums.as_flattened(),
         }
     }
 }
@@ -236,6 +247,12 @@ impl Payload {
             Segments::One(one) => std::slice::from_ref(one),
             Segments::Many(many) => many,
         }
+    }
+
+    /// The segment, if there is exactly one.
+    #[inline]
+    pub fn into_segment(self) -> Option<Segment> {
+        if let Segments::One(one) = self.segments { Some(one) } else { None }
     }
 
     /// Appends a segment. [`Frame::new`](crate::Frame::new) checks the limits.

@@ -89,8 +89,15 @@ impl Cache {
         self.by_use.insert(stamp, (pgid, object.clone()));
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn remove(&mut self, pgid: PgId, object: &ObjectKey) {
+        // Most replicas serve no reads of a group.
+        if self.pgs.contains_key(&pgid) {
+            self.remove_from_group(pgid, object);
+        }
+    }
+
+    fn remove_from_group(&mut self, pgid: PgId, object: &ObjectKey) {
         self.take(pgid, object);
         if object.snap != SnapId::HEAD {
             // Recovery may bring a clone between the others.

@@ -1,10 +1,12 @@
 //! Clients: admission of their requests, and replies.
 
+use super::fast_path::Transfer;
 use super::queue::{Class, Ticket, Waiting};
 use super::reach::reach;
 use super::rights::{access_for, is_link_of_own_clone};
 use super::slow_ops::{NOT_YET, Stages};
 use super::trim::is_trim;
+use super::watch::has_watch;
 use super::{Amount, Config, ConnId, Effect, Inline, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
 use bytes::Bytes;
@@ -73,7 +75,7 @@ impl Clients {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn discharge(&mut self, conn: Option<ConnId>, load: Load) {
         self.load = self.load.minus(load);
         if let Some(client) = conn.and_then(|conn| self.connected.get_mut(&conn)) {
@@ -352,9 +354,10 @@ impl Osd {
         }
         let (pgid, is_for_replica) =
             (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_simple_read());
+        let transfer = Transfer::of(&request);
         let admitted = Admitted { kind: Some(kind), known, load, arrived_us, class: Some(class) };
         let op = ClientOp { reach, ..self.register_as(admitted, Some(conn), request, payload, sender) };
-        if self.start_fast_path(pgid, &op, is_for_replica) {
+        if transfer.is_some_and(|transfer| self.start_fast_path(pgid, &op, transfer, is_for_replica)) {
             return;
         }
         if let (Some(registered), Some(group)) = (self.ops.get_mut(&op.id), self.pgs.get(&pgid)) {
@@ -537,7 +540,9 @@ impl Osd {
         };
         if conn.is_some() {
             self.heard_of_client();
-            self.watcher_heard(op.pgid, &op.object, &op);
+            if has_watch(&op.request) {
+                self.watcher_heard(op.pgid, &op.object, &op);
+            }
         }
         self.ops.insert(id, op);
         client_op
@@ -622,7 +627,9 @@ impl Osd {
             if super::watch::is_notify(&op.request) {
                 return self.start_notify(op);
             }
-            self.watched(&op);
+            if has_watch(&op.request) || !op.watch.is_empty() {
+                self.watched(&op);
+            }
         }
         self.answer(&op, answer);
     }
@@ -640,6 +647,7 @@ impl Osd {
     }
 
     /// Replies to the client if it is still connected.
+    #[inline(always)]
     pub(super) fn answer(&mut self, op: &Op, answer: Answer) {
         let Some(conn) = op.conn.filter(|conn| self.clients.has(*conn)) else { return };
         let Answer { remembered: Remembered { code, user_version, results }, data } = answer;
@@ -648,6 +656,7 @@ impl Osd {
         self.out.push(Effect::Reply { conn, reply, payload: data });
     }
 
+    #[inline(always)]
     pub(super) fn count(&mut self, op: &Op, answer: &Answer) {
         let Some(conn) = op.conn else { return };
         let us = self.now.steady.0 - op.arrived_us;

@@ -122,6 +122,13 @@ use watch::Watches;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnId(pub u64);
 
+impl cairn_types::Numbered for ConnId {
+    #[inline]
+    fn number(self) -> usize {
+        self.0 as usize
+    }
+}
+
 /// Token of an attempt to connect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Attempt(pub u64);
@@ -462,8 +469,8 @@ impl Osd {
                     self.peers.on_closed(self.now.steady, conn, &mut self.out);
                 }
             }
-            Event::Persisted { pgid, token } => self.persisted(pgid, token),
-            Event::PersistedAll(all) => all.iter().for_each(|(pgid, token)| self.persisted(*pgid, *token)),
+            Event::Persisted { pgid, token } => self.persisted(&[(pgid, token)]),
+            Event::PersistedAll(all) => self.persisted(&all),
             Event::SuperblockSaved => self.measures.saved(self.now.steady.0),
             Event::PgRemoved { pgid } => self.pg_removed(pgid),
             Event::DataRead(all) => all.into_iter().for_each(|(token, read)| self.data_read(token, read)),

@@ -16,7 +16,7 @@ use cairn_core::Steady;
 use cairn_mon_api::timing::UNANSWERED_MS;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport};
 use cairn_pg::{Canary, Message};
-use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdMap, PgId};
+use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdMap, PgId, SortedMap};
 use cairn_wire::op::{Ping, Pong};
 use cairn_wire::{GoodbyeReason, Lane};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -96,9 +96,9 @@ pub(super) struct Peers {
     whoami: OsdId,
     cluster: EntityAddr,
     config: Config,
-    peers: BTreeMap<OsdId, Peer>,
-    receivers: BTreeMap<OsdId, Receiver>,
-    conns: BTreeMap<ConnId, Shared>,
+    peers: SortedMap<OsdId, Peer>,
+    receivers: SortedMap<OsdId, Receiver>,
+    conns: SortedMap<ConnId, Shared>,
     attempts: BTreeMap<Attempt, OsdId>,
     /// OSDs that are pinged.
     watched: BTreeSet<OsdId>,
@@ -136,9 +136,9 @@ impl Peers {
             whoami,
             cluster,
             config,
-            peers: BTreeMap::new(),
-            receivers: BTreeMap::new(),
-            conns: BTreeMap::new(),
+            peers: SortedMap::default(),
+            receivers: SortedMap::default(),
+            conns: SortedMap::default(),
             attempts: BTreeMap::new(),
             watched: BTreeSet::new(),
             newest: BTreeMap::new(),
@@ -220,14 +220,13 @@ impl Peers {
     /// but yet to be created: this OSD is catching up with old maps.
     fn drop_removed_senders(&mut self, now: Steady, map: &OsdMap, out: &mut Vec<Effect>) {
         if Canary::ForgetEarlyLink.is_on() || Canary::KeepForgottenLink.is_on() {
-            return self.receivers.retain(|osd, _| map.osds.contains_key(osd));
+            self.receivers.remove_if(|osd, _| !map.osds.contains_key(osd));
+            return;
         }
-        let is_removed = |osd: &OsdId, receiver: &mut Receiver| {
-            !map.osds.contains_key(osd) && receiver.from.1 <= map.epoch
-        };
-        let removed = self.receivers.extract_if(.., is_removed);
+        let is_removed =
+            |osd: &OsdId, receiver: &Receiver| !map.osds.contains_key(osd) && receiver.from.1 <= map.epoch;
         // Nothing would take the messages of a connection that stays open.
-        for conn in removed.filter_map(|(_, receiver)| receiver.conn).collect::<Vec<_>>() {
+        for conn in self.receivers.remove_if(is_removed).into_iter().filter_map(|receiver| receiver.conn) {
             self.close(now, conn, out);
         }
     }
@@ -276,7 +275,7 @@ impl Peers {
         }
         self.connect_at = None;
         let incarnation = (self.cluster, self.up_from.unwrap_or_default());
-        for (&osd, peer) in &mut self.peers {
+        for (&osd, peer) in self.peers.iter_mut() {
             let Connection::Idle(at) = peer.sender.connection else { continue };
             if at > now {
                 self.connect_at = Some(self.connect_at.map_or(at, |other| other.min(at)));
@@ -646,13 +645,9 @@ impl Peers {
     }
 
     /// Whether it certainly fits into the stores of all these OSDs.
-    pub fn have_room_for(
-        &self,
-        mut osds: impl Iterator<Item = OsdId>,
-        takes: Amount,
-        before: Amount,
-    ) -> bool {
-        osds.all(|osd| self.has_room_for(osd, takes, before) == SpaceCheck::Yes)
+    #[inline]
+    pub fn have_room_for(&self, osds: &[OsdId], takes: Amount, before: Amount) -> bool {
+        osds.iter().all(|osd| self.has_room_for(*osd, takes, before) == SpaceCheck::Yes)
     }
 
     /// The same for `bytes` of a small change that may use the reserve of the other OSD's index.
@@ -760,6 +755,7 @@ impl Peers {
     }
 
     /// OSD that has sent a greeting over the connection. Any other connection is closed.
+    #[inline(always)]
     pub fn sender_of(&mut self, now: Steady, conn: ConnId, out: &mut Vec<Effect>) -> Option<OsdId> {
         match self.conns.get(&conn) {
             Some(Shared { osd, was_greeted: true, .. }) => Some(*osd),
@@ -771,7 +767,7 @@ impl Peers {
     }
 
     fn heartbeat(&mut self, now: Steady, epoch: Epoch, overslept: bool, out: &mut Vec<Effect>) {
-        for (&osd, peer) in &mut self.peers {
+        for (&osd, peer) in self.peers.iter_mut() {
             if overslept {
                 (peer.heard, peer.unanswered) = (now, None);
             }

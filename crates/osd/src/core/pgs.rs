@@ -440,17 +440,25 @@ impl Osd {
         self.held.len() < self.config.waiting_messages_max || !self.must_wait(pgid, epoch)
     }
 
-    pub(super) fn persisted(&mut self, pgid: PgId, token: PersistToken) {
-        self.store_waits.persisted(self.now.steady.0);
-        let Some(group) = self.pgs.get_mut(&pgid) else { return };
-        let ready = group.persisted(token);
-        if ready.is_empty() && self.end_fast_write(pgid, token).is_some() {
-            return self.settle();
+    #[inline(never)]
+    pub(super) fn persisted(&mut self, all: &[(PgId, PersistToken)]) {
+        for &(pgid, token) in all {
+            self.store_waits.persisted(self.now.steady.0);
+            let may_be_fast = self.may_take_fast_path() && !self.trims.has_turn(pgid);
+            let Some(group) = self.pgs.get_mut(&pgid) else { continue };
+            let ready = group.persisted(token);
+            if may_be_fast
+                && ready.is_empty()
+                && let Some(stored) = group.pg.end_fast_write(self.now, token)
+            {
+                self.end_fast_write(pgid, stored);
+            } else {
+                self.tell(pgid, PgEvent::Persisted(token));
+                ready.into_iter().for_each(|op| self.step(op));
+                self.trims_on_persisted(pgid, token);
+            }
+            self.settle();
         }
-        self.tell(pgid, PgEvent::Persisted(token));
-        ready.into_iter().for_each(|op| self.step(op));
-        self.trims_on_persisted(pgid, token);
-        self.settle();
     }
 
     /// Delivers a replica's list of durable writes to their groups.

@@ -7,7 +7,7 @@ use cairn_types::PgId;
 use cairn_wire::op::{OpFlags, OpRequest};
 
 /// The reach of a request on an object in this state, as far as that is known.
-#[inline]
+#[inline(always)]
 pub(super) fn reach(request: &OpRequest, kind: Kind, state: Option<&ObjectState>) -> Reach {
     let mut blocks = request.blocks()?;
     let coded = state.and_then(ObjectState::coded);

@@ -60,6 +60,7 @@ impl StoreWaits {
         self.last = now;
     }
 
+    #[inline(always)]
     pub fn handed_in(&mut self, now_us: u64) {
         self.writes.push_back((self.ran, now_us));
     }

@@ -124,6 +124,11 @@ impl Watches {
     }
 }
 
+#[inline]
+pub(super) fn has_watch(request: &OpRequest) -> bool {
+    request.ops.iter().any(|op| matches!(op.kind, OpKind::Watch { .. }))
+}
+
 impl Osd {
     /// Handles a client's closed connection. Its watches stay for a short while, so that the client can
     /// reconnect. Ceph's clients pause for up to 15 s between attempts, so theirs keep their whole time-out.
@@ -246,9 +251,8 @@ impl Osd {
             }
         }
         // The client's connection may have closed before the operation was carried out.
-        let is_watch = |op: &cairn_wire::op::Op| matches!(op.kind, OpKind::Watch { .. });
         if let Some(conn) = op.conn
-            && op.request.ops.iter().any(is_watch)
+            && has_watch(&op.request)
             && !self.clients.has(conn)
         {
             self.watches_disconnected(conn, op.sender.is_ceph);

@@ -25,7 +25,7 @@ impl PeerCodedWrite {
             pgid: write.header.pgid,
             why: "its coded sectors do not decode",
         };
-        write.checked(frame, Some(Coded::decode(&coded).map_err(nonsense)?.into()))
+        write.checked(frame.payload().clone(), Some(Coded::decode(&coded).map_err(nonsense)?.into()))
     }
 }
 

@@ -11,7 +11,10 @@ const MODIFY: u32 = 0;
 const SOME: u8 = 1;
 
 macro_rules! put {
-    ($out:ident: $($value:expr),*) => {{ $($value.put($out)?;)* }};
+    ($out:ident: $($value:expr),*) => {{
+        ($out.len() >= [$($value.len_min()),*].into_iter().sum()).then_some(())?;
+        $($value.put($out)?;)*
+    }};
 }
 
 #[inline(always)]
@@ -41,15 +44,15 @@ pub(super) fn put_info(info: &PgInfo, out: &mut &mut [u8]) -> Option<()> {
         same_interval_since,
         inconsistent_until,
     } = history;
-    let has_level_2 = is_estimate || inconsistent_until.0 != 0 || split_bits != 0;
-    put!(out: if has_level_2 { LEVEL_2 } else { VERSION });
-    put!(out: pgid, last_update, last_complete, log_tail, last_epoch_started, committed_to, COMPLETE, objects, bytes);
-    if has_level_2 {
-        put!(out: u8::from(is_estimate));
-    }
-    put!(out: born, epoch_created, started, last_epoch_clean, snaps_trimmed, last_scrub, same_interval_since);
-    if has_level_2 {
-        put!(out: inconsistent_until, split_bits);
+    // Two whole branches, in which each field has a constant place.
+    if is_estimate || inconsistent_until.0 != 0 || split_bits != 0 {
+        put!(out: LEVEL_2, pgid, last_update, last_complete, log_tail, last_epoch_started, committed_to, COMPLETE);
+        put!(out: objects, bytes, u8::from(is_estimate), born, epoch_created, started, last_epoch_clean);
+        put!(out: snaps_trimmed, last_scrub, same_interval_since, inconsistent_until, split_bits);
+    } else {
+        put!(out: VERSION, pgid, last_update, last_complete, log_tail, last_epoch_started, committed_to, COMPLETE);
+        put!(out: objects, bytes, born, epoch_created, started, last_epoch_clean);
+        put!(out: snaps_trimmed, last_scrub, same_interval_since);
     }
     Some(())
 }
@@ -71,7 +74,8 @@ pub(super) fn put_entry(entry: &LogEntry, out: &mut &mut [u8]) -> Option<()> {
     else {
         return None;
     };
-    put!(out: LEVEL_2, version, prior_version, object, MODIFY, len_change, SOME, request);
+    put!(out: LEVEL_2, version, prior_version, object);
+    put!(out: MODIFY, len_change, SOME, request);
     put_bytes(result, out)?;
     put!(out: answered_below, SOME, dirty.begin, dirty.end);
     Some(())

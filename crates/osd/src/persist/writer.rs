@@ -7,8 +7,7 @@ use crate::object::BadChange;
 use cairn_pg::{PersistToken, PgTransaction};
 use cairn_store::Change;
 use cairn_store::Transaction;
-use cairn_types::{Epoch, Level, OsdMap, OsdMapIncremental, PgId};
-use std::collections::BTreeMap;
+use cairn_types::{Epoch, Level, OsdMap, OsdMapIncremental, PgId, SortedMap};
 
 /// Bytes of maps that share a transaction.
 const MAPS_STEP_BYTES: usize = 256 << 10;
@@ -32,7 +31,7 @@ pub enum Purpose {
 #[derive(Debug, Default)]
 pub struct Writer {
     /// Writers that continue the stored groups.
-    pub groups: BTreeMap<PgId, PgWriter>,
+    pub groups: SortedMap<PgId, PgWriter>,
     /// Index of the stored maps.
     pub maps: MapsKept,
     pub shelves: std::collections::BTreeSet<PgId>,
@@ -44,7 +43,7 @@ impl Writer {
     /// # Errors
     /// Fails if the transaction has an invalid change. The copies would then differ, so the process must end.
     pub fn group(&mut self, pgid: PgId, txn: &PgTransaction) -> Result<(Transaction, Purpose), BadChange> {
-        let writer = self.groups.entry(pgid).or_insert_with(|| PgWriter::new(pgid));
+        let writer = self.groups.get_or_insert_with(pgid, || PgWriter::new(pgid));
         Ok((writer.transaction(txn)?, Purpose::Pg(pgid, txn.token)))
     }
 
@@ -52,7 +51,7 @@ impl Writer {
     #[inline(always)]
     pub fn fast_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
         let (pgid, token) = (write.pg_info.pgid, write.token);
-        let writer = self.groups.entry(pgid).or_insert_with(|| PgWriter::new(pgid));
+        let writer = self.groups.get_or_insert_with(pgid, || PgWriter::new(pgid));
         (Change::Fast(writer.fast_write(write)), Purpose::Pg(pgid, token))
     }
 

@@ -223,6 +223,7 @@ impl Pg {
 
     /// Records how far the group has committed, limited to this copy's log. It is stored with the next
     /// transaction and must not be ahead of the log in it.
+    #[inline(always)]
     pub(crate) fn heard_committed(&mut self, to: Version) {
         if self.state == State::ReplicaActive {
             self.info.committed_to = self.info.committed_to.max(to.min(self.log.head()));

@@ -274,17 +274,15 @@ impl CheckedRegion {
     fn write_held(&self, mut pieces: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
         let held: Vec<(u64, Bytes)> =
             self.lock().held.iter().map(|(block, bytes)| (*block, bytes.clone())).collect();
-        let mut next = None;
         let bytes_max = if self.pace.is_on() { PACED_BYTES_MAX } else { JOINED_BYTES_MAX };
-        for (block, bytes) in &held {
-            match pieces.last_mut() {
-                Some((_, joined)) if next == Some(*block) && joined.len() < bytes_max => {
-                    joined.extend_from_slice(bytes);
-                }
-                _ => pieces.push((self.position(*block), bytes.to_vec())),
+        let runs = held.chunk_by(|one, next| one.0 + 1 == next.0);
+        for run in runs.flat_map(|run| run.chunks(bytes_max / BLOCK as usize)) {
+            let mut joined = Vec::with_capacity(run.len() * BLOCK as usize);
+            for (_, bytes) in run {
+                joined.extend_from_slice(bytes);
+                self.pace.rest();
             }
-            next = Some(block + 1);
-            self.pace.rest();
+            pieces.push((self.position(run[0].0), joined));
         }
         self.write_paced(&pieces)?;
         self.move_to_mirrors(&mut pieces);

@@ -207,28 +207,36 @@ impl<D: Device> Crypt<D> {
     }
 
     /// See [`Device::submit`].
-    #[inline]
+    #[inline(always)]
     pub fn submit(&mut self, tag: u64, mut io: Io) {
-        if let Some(cipher) = &mut self.cipher {
-            match &mut io {
-                Io::Read { offset, .. } => {
-                    if self.reads.len() <= tag as usize {
-                        self.reads.resize(tag as usize + 1, None);
-                    }
-                    self.reads[tag as usize] = Some(*offset);
-                }
-                Io::Write { buf: WriteBuf::Final(_) | WriteBuf::Lent(_), .. } => {}
-                Io::Write { offset, buf: WriteBuf::Own(buf), .. } => cipher.encrypt(*offset, buf),
-                Io::Write { offset, buf, .. } => {
-                    let mut encrypted = self.pool.get(buf.len());
-                    encrypted.set_len(buf.len());
-                    cipher.encrypt.copy(*offset, buf, &mut encrypted);
-                    *buf = encrypted.into();
-                }
-                Io::Flush | Io::Discard { .. } => {}
-            }
+        if self.cipher.is_some()
+            && !matches!(io, Io::Write { buf: WriteBuf::Final(_) | WriteBuf::Lent(_), .. })
+        {
+            self.prepare(tag, &mut io);
         }
         self.device.submit(tag, io);
+    }
+
+    /// Encrypts a write, or notes a read for its decryption.
+    #[inline(never)]
+    fn prepare(&mut self, tag: u64, io: &mut Io) {
+        let Some(cipher) = &mut self.cipher else { return };
+        match io {
+            Io::Read { offset, .. } => {
+                if self.reads.len() <= tag as usize {
+                    self.reads.resize(tag as usize + 1, None);
+                }
+                self.reads[tag as usize] = Some(*offset);
+            }
+            Io::Write { offset, buf: WriteBuf::Own(buf), .. } => cipher.encrypt(*offset, buf),
+            Io::Write { offset, buf, .. } => {
+                let mut encrypted = self.pool.get(buf.len());
+                encrypted.set_len(buf.len());
+                cipher.encrypt.copy(*offset, buf, &mut encrypted);
+                *buf = encrypted.into();
+            }
+            Io::Flush | Io::Discard { .. } => {}
+        }
     }
 
     /// See [`Device::poll`].

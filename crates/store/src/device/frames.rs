@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 /// Frames in one allocation.
-const CHUNK: usize = 64;
+const CHUNK: usize = 256;
 
 /// Aligned for direct I/O.
 #[repr(C, align(4096))]
@@ -256,8 +256,8 @@ mod tests {
         let (mut frames, pool) = (Frames::default(), BufferPool::default());
         let early = frames.insert(0, &[0; BLOCK]);
         frames.encrypt(ciphers(), [(early, 0)].into_iter());
-        (1..100).for_each(|unit| _ = frames.insert(unit.into(), &[unit; BLOCK]));
-        for run in [&[0][..], &[0, 1, 2], &[63, 64], &[64, 65], &[9, 7]] {
+        (1..300).for_each(|unit| _ = frames.insert(unit, &[unit as u8; BLOCK]));
+        for run in [&[0][..], &[0, 1, 2], &[255, 256], &[256, 257], &[9, 7]] {
             let write = frames.write_buf(run, &pool);
             assert_eq!(write.len(), run.len() * BLOCK);
             for (&frame, written) in run.iter().zip(write.chunks(BLOCK)) {

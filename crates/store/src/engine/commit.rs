@@ -156,7 +156,9 @@ impl<D: Device> Engine<D> {
         let seq = self.last_seq + 1;
         self.bodies.begin();
         self.state.apply_overwrite(&target, write, &overwrite, seq, &mut self.bodies.encoded);
-        self.bodies.put_payload(overwrite.unit, seq, write.data.clone());
+        let unit = overwrite.unit;
+        let Change::Fast(write) = &mut self.queue[0].change else { unreachable!("it is the same") };
+        self.bodies.put_payload(unit, seq, std::mem::take(&mut write.data));
         if let Err(misfit) = self.state.finish_fast_write(&target, write, &mut self.bodies.encoded) {
             self.fail_to_apply(misfit);
             return Some(false);
@@ -441,13 +443,7 @@ impl<D: Device> Engine<D> {
             // Nothing else waits for the device, so waiting here is the fastest way.
             match self.device.write_durable_now(offset, buf) {
                 Ok(()) => self.recorded(),
-                Err(source) => {
-                    self.fail(StoreError::Device {
-                        action: "write the log",
-                        offset,
-                        source: Arc::new(source),
-                    });
-                }
+                Err(source) => self.fail_to("write the log", offset, source),
             }
         } else {
             self.queue_io(Purpose::Record { offset }, Io::Write { offset, buf: buf.into(), durable });

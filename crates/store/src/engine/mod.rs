@@ -260,7 +260,7 @@ impl<D: Device> Engine<D> {
     ///
     /// # Errors
     /// As [`Self::submit`].
-    #[inline]
+    #[inline(always)]
     pub fn submit_change(&mut self, token: u64, change: Change) -> Result<(), SubmitError> {
         self.check()?;
         let payload_bytes = change.payload_bytes();
@@ -441,11 +441,7 @@ impl<D: Device> Engine<D> {
     fn reap(&mut self, wait: Wait) {
         let mut completions = std::mem::take(&mut self.completions);
         if let Err(source) = self.device.poll(wait, &mut completions) {
-            self.fail(StoreError::Device {
-                action: "wait for the device",
-                offset: 0,
-                source: Arc::new(source),
-            });
+            self.fail_to("wait for the device", 0, source);
         }
         for completion in completions.drain(..) {
             self.complete(completion);
@@ -515,14 +511,17 @@ impl<D: Device> Engine<D> {
     }
 
     /// Whether a write succeeded. A failure stops the store.
+    #[inline(always)]
     fn wrote(&mut self, action: &'static str, offset: u64, result: io::Result<()>) -> bool {
-        match result {
-            Ok(()) => self.failure.is_none(),
-            Err(source) => {
-                self.fail(StoreError::Device { action, offset, source: Arc::new(source) });
-                false
-            }
+        if let Err(source) = result {
+            self.fail_to(action, offset, source);
         }
+        self.failure.is_none()
+    }
+
+    #[cold]
+    fn fail_to(&mut self, action: &'static str, offset: u64, source: io::Error) {
+        self.fail(StoreError::Device { action, offset, source: Arc::new(source) });
     }
 
     /// Whether a flush succeeded. A failure stops the store.
@@ -562,7 +561,13 @@ impl<D: Device> Engine<D> {
         self.moves.clear();
     }
 
+    #[inline(never)]
     fn queue_io(&mut self, purpose: Purpose, io: Io) {
+        self.queue_frequent_io(purpose, io);
+    }
+
+    #[inline(always)]
+    fn queue_frequent_io(&mut self, purpose: Purpose, io: Io) {
         self.queued_ios += 1;
         // All writers wait for these, and one scattered read may have queued hundreds.
         let is_urgent = matches!(purpose, Purpose::Record { .. } | Purpose::RecordFlush | Purpose::DataFlush);

@@ -50,10 +50,11 @@ impl<D: Device> Engine<D> {
             let buf = self.state.pending.write_buf(&self.pool);
             self.counters.writeback_bytes += due.end * BLOCK_BYTES - offset;
             self.writebacks += 1;
-            self.queue_io(Purpose::WriteBack(due), Io::Write { offset, buf, durable: false });
+            self.queue_frequent_io(Purpose::WriteBack(due), Io::Write { offset, buf, durable: false });
         }
     }
 
+    #[inline(always)]
     fn next_for_checkpoint(&mut self, durable: u64) -> Option<Range<u64>> {
         if self.state.pending.is_checkpoint_in_place() {
             return None;

@@ -98,7 +98,7 @@ impl Extents {
     }
 
     /// The first unit of these blocks, if they are adjacent on the device and not marked as shared.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn own_run(&self, places: Range<usize>) -> Option<u64> {
         let extent = self.after(places.start).first()?;
         let has_all = usize::from(extent.first) <= places.start && places.end <= extent.end.into();

@@ -1,6 +1,6 @@
 //! Values of the index for journals: the range of a journal, and a chunk of its entries.
 
-use super::codec::{Malformed, Put, Reader};
+use super::codec::{Malformed, Put, Reader, len_field};
 use crate::limits::{JOURNAL_ENTRY_BYTES_MAX, NUMBER_MAX};
 use bytes::Bytes;
 use std::ops::Range;
@@ -51,6 +51,10 @@ impl JournalHead {
 /// Appends entries as a list.
 #[inline(always)]
 pub fn put_entries(entries: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
+    if let [entry] = entries {
+        out.put_fields([&len_field(1), &len_field(entry.as_ref().len())]);
+        return out.extend_from_slice(entry.as_ref());
+    }
     out.put_u32(entries.len() as u32);
     for entry in entries {
         out.put_bytes(entry.as_ref());
@@ -74,6 +78,11 @@ pub fn encode_chunk(entries: &[impl AsRef<[u8]>]) -> Vec<u8> {
     out.put_u8(VERSION);
     put_entries(entries, &mut out);
     out
+}
+
+/// The same for `count` entries that are encoded already, each after its length.
+pub fn chunk_of(count: usize, encoded: &[u8]) -> Vec<u8> {
+    [&[VERSION][..], &len_field(count), encoded].concat()
 }
 
 /// Decodes the chunk whose first entry has number `at`. A chunk has at least one entry.

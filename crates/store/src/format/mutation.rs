@@ -257,7 +257,11 @@ pub(crate) fn put_head(out: &mut Vec<u8>, key: &[u8], head: &Head) {
 #[inline(always)]
 pub(crate) fn put_map(out: &mut Vec<u8>, numbers: [u64; 3], crcs: &[u32], has_payload: bool) {
     let kind = if has_payload { 5 } else { 6 };
-    out.put_fields([&[kind], numbers.map(u64::to_le_bytes).as_flattened(), &len_field(crcs.len())]);
+    let (numbers, count) = (numbers.map(u64::to_le_bytes), len_field(crcs.len()));
+    if let [crc] = crcs {
+        return out.put_fields([&[kind], numbers.as_flattened(), &count, &crc.to_le_bytes()]);
+    }
+    out.put_fields([&[kind], numbers.as_flattened(), &count]);
     crcs.iter().for_each(|crc| out.put_u32(*crc));
 }
 
@@ -270,8 +274,12 @@ pub(crate) fn put_journal(
     header: &[u8],
     entries: &[impl AsRef<[u8]>],
 ) {
-    put_pg(out, 12, pg);
-    out.put_fields([numbers.map(u64::to_le_bytes).as_flattened(), &len_field(header.len())]);
+    out.put_fields([
+        &[12],
+        &pg_field(pg),
+        numbers.map(u64::to_le_bytes).as_flattened(),
+        &len_field(header.len()),
+    ]);
     out.extend_from_slice(header);
     put_entries(entries, out);
 }
@@ -284,9 +292,16 @@ fn check_blocks(block: u64, count: u64) -> Result<(), Malformed> {
     }
 }
 
-#[inline(always)]
 fn put_pg(out: &mut Vec<u8>, kind: u8, pg: &PgId) {
-    out.put_fields([&[kind], &pg.pool.0.to_le_bytes(), &pg.seed.to_le_bytes(), &[ShardId::WHOLE.0]]);
+    out.put_fields([&[kind], &pg_field(pg)]);
+}
+
+#[inline(always)]
+fn pg_field(pg: &PgId) -> [u8; 13] {
+    let mut field = [ShardId::WHOLE.0; 13];
+    field[..8].copy_from_slice(&pg.pool.0.to_le_bytes());
+    field[8..12].copy_from_slice(&pg.seed.to_le_bytes());
+    field
 }
 
 fn take_pg(reader: &mut Reader) -> Result<PgId, Malformed> {

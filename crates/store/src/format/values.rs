@@ -39,17 +39,17 @@ impl Head {
     /// Appends the length of the encoded head and the head itself, as [`Put::put_bytes`] would.
     #[inline(always)]
     pub fn encode_with_len(&self, out: &mut Vec<u8>) {
-        let at = out.len();
-        out.put_u32(0);
-        self.put(out);
-        let len = (out.len() - at - 4) as u32;
-        out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+        self.put_after(&len_field(33 + self.omap_header.len() + self.xattrs.encoded_bytes()), out);
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        self.put_after(&[], out);
     }
 
     #[inline(always)]
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    fn put_after(&self, prefix: &[u8], out: &mut Vec<u8>) {
         let numbers = [self.nid, self.size, self.omap].map(u64::to_le_bytes);
-        out.put_fields([&[VERSION], numbers.as_flattened(), &len_field(self.omap_header.len())]);
+        out.put_fields([prefix, &[VERSION], numbers.as_flattened(), &len_field(self.omap_header.len())]);
         if !self.omap_header.is_empty() {
             out.extend_from_slice(&self.omap_header);
         }

@@ -80,9 +80,11 @@ impl Xattrs {
     pub(crate) fn places_for(&self, [first, second]: [(&str, usize); 2]) -> Option<[usize; 2]> {
         let mut all = self.iter();
         let mut place = |(name, len): (&str, usize)| {
-            // Names are too short for a call of `memcmp`.
-            let is_name =
-                |own: &[u8]| own.len() == name.len() && own.iter().zip(name.bytes()).all(|(a, b)| *a == b);
+            // The usual names are too short for a call of `memcmp`.
+            let is_name = |own: &[u8]| match (own.as_array::<2>(), name.as_bytes().as_array()) {
+                (Some(own), Some(name)) => own == name,
+                _ => own == name.as_bytes(),
+            };
             let (_, value) = all.find(|(own, _)| is_name(own))?;
             (value.len() == len).then(|| value.as_ptr().addr() - self.encoded.as_ptr().addr())
         };

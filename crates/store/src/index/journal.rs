@@ -3,10 +3,10 @@
 
 use super::{Snapshot, guarded};
 use crate::error::{Damage, IndexError, StoreError};
-use crate::format::journal::{JournalHead, decode_chunk, encode_chunk};
+use crate::format::journal::{JournalHead, chunk_of, decode_chunk, encode_chunk};
 use crate::index::batch::{Batch, Tally};
 use crate::key::{pg_key, pg_of};
-use crate::state::JournalEntries;
+use crate::state::{JournalEntries, JournalRun};
 use bytes::Bytes;
 use cairn_types::PgId;
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
@@ -81,17 +81,17 @@ fn remove(
     Ok(())
 }
 
-/// Stores consecutive entries as a chunk.
+/// Stores a chunk.
 fn put(
     chunks: &mut Chunks<'_>,
     pg: PgId,
     first: u64,
-    entries: &[impl AsRef<[u8]>],
+    value: &[u8],
     tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
-    let (key, value) = (chunk_key(pg, first), encode_chunk(entries));
+    let key = chunk_key(pg, first);
     tally.add(key.len() + value.len());
-    let old = chunks.insert(&key[..], &value[..]).map_err(IndexError)?;
+    let old = chunks.insert(&key[..], value).map_err(IndexError)?;
     tally.sub(old.map(|old| key.len() + old.value().len()));
     Ok(())
 }
@@ -106,29 +106,31 @@ fn chunk_bytes(left: usize) -> usize {
 fn replace(
     chunks: &mut Chunks<'_>,
     pg: PgId,
-    (first, entries): (u64, &[&[u8]]),
+    run: JournalRun<'_>,
     head: &JournalHead,
     tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
-    let end = first + entries.len() as u64;
+    let std::ops::Range { start: first, end } = run.numbers();
     // An older chunk may continue after the new entries, if these were put in front of others.
     let behind = if end < head.end { last_chunk(chunks, pg, end)? } else { None };
     remove(chunks, pg, (first, end), tally)?;
-    let mut rest = entries;
-    while !rest.is_empty() {
-        let (mut bytes, most) = (0, chunk_bytes(rest.iter().map(|entry| 4 + entry.len()).sum()));
-        let is_over = |entry: &&[u8]| {
-            bytes += 4 + entry.len();
-            bytes > most
-        };
-        let count = rest.iter().position(is_over).map_or(rest.len(), |over| over.max(1));
-        put(chunks, pg, end - rest.len() as u64, &rest[..count], tally)?;
-        rest = &rest[count..];
+    let mut rest = Some(run);
+    while let Some(run) = rest {
+        let chunk;
+        (chunk, rest) = run.split(chunk_bytes(run.encoded().len()));
+        let numbers = chunk.numbers();
+        put(
+            chunks,
+            pg,
+            numbers.start,
+            &chunk_of((numbers.end - numbers.start) as usize, chunk.encoded()),
+            tally,
+        )?;
     }
     if let Some((old, entries)) = behind.filter(|(old, _)| *old < end)
         && let Some(rest) = entries.get((end - old) as usize..).filter(|rest| !rest.is_empty())
     {
-        put(chunks, pg, end, rest, tally)?;
+        put(chunks, pg, end, &encode_chunk(rest), tally)?;
     }
     Ok(())
 }
@@ -144,11 +146,8 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
     }
     for (pg, JournalBatch { head, entries }) in &batch.journals {
         let pg = *pg;
-        let (numbers, entries): (Vec<u64>, Vec<&[u8]>) = entries.iter().unzip();
-        let mut done = 0;
-        for run in numbers.chunk_by(|a, b| a + 1 == *b) {
-            replace(&mut chunks, pg, (run[0], &entries[done..done + run.len()]), head, tally)?;
-            done += run.len();
+        for run in entries.runs() {
+            replace(&mut chunks, pg, run, head, tally)?;
         }
         let needed = if head.first == head.end {
             head.end

@@ -133,10 +133,12 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         }
         let at = (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize & (self.hints.len() - 1);
         let hints = &mut self.hints[at];
-        let is_at = |place: u32| self.entries.get(place as usize).is_some_and(|entry| is_key(&entry.key));
-        if !is_at(hints[0]) {
-            let place = if is_at(hints[1]) { hints[1] } else { *search(&self.places)? as u32 };
-            *hints = [place, hints[0]];
+        if !self.entries.get(hints[0] as usize).is_some_and(
+            #[inline(always)]
+            |entry| is_key(&entry.key),
+        ) {
+            let is_second = self.entries.get(hints[1] as usize).is_some_and(|entry| is_key(&entry.key));
+            *hints = [if is_second { hints[1] } else { *search(&self.places)? as u32 }, hints[0]];
         }
         let place = hints[0] as usize;
         let entry = &mut self.entries[place];

@@ -46,7 +46,7 @@ struct Page {
 
 impl Page {
     /// Returns whether the place is new in `newer`.
-    #[inline]
+    #[inline(always)]
     fn set(&mut self, new: Newer) -> bool {
         if let Some(all) = &mut self.all {
             all[usize::from(new.place)] = new.crc.to_le_bytes();
@@ -134,18 +134,33 @@ impl Checksums {
     pub fn set(&mut self, unit: u64, mut crcs: &[u32]) {
         let (mut number, mut first) = page_of(unit);
         self.changes += crcs.len();
+        if let &[crc] = crcs {
+            let page = Self::page_to_change(&mut self.pages, &mut self.changed, number);
+            self.newer += usize::from(page.set(Newer { crc, place: first, is_listed: false }));
+            return;
+        }
         while !crcs.is_empty() {
             let (here, rest) = crcs.split_at(crcs.len().min(CHECKSUM_PAGE_UNITS - usize::from(first)));
-            let page = self.pages.entry(number).or_default();
-            if !mem::replace(&mut page.is_changed, true) {
-                self.changed.push(number);
-            }
+            let page = Self::page_to_change(&mut self.pages, &mut self.changed, number);
             page.newer.reserve(here.len());
             for (place, &crc) in (first..).zip(here) {
                 self.newer += usize::from(page.set(Newer { crc, place, is_listed: false }));
             }
             (number, first, crcs) = (number + 1, 0, rest);
         }
+    }
+
+    #[inline(always)]
+    fn page_to_change<'a>(
+        pages: &'a mut FxHashMap<u64, Page>,
+        changed: &mut Vec<u64>,
+        number: u64,
+    ) -> &'a mut Page {
+        let page = pages.entry(number).or_default();
+        if !mem::replace(&mut page.is_changed, true) {
+            changed.push(number);
+        }
+        page
     }
 
     /// The checksum of a unit, if it is in memory.

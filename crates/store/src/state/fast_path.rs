@@ -48,7 +48,7 @@ impl State {
             && end <= OBJECT_BYTES_MAX
             && journal.bytes() <= JOURNAL_ENTRY_BYTES_MAX
             && self.may_append(*pg, journal)
-            && self.span(*pg).admits(*pg, object.hash);
+            && self.spans.get(pg).is_none_or(|span| span.admits(*pg, object.hash));
         let (place, key, head) = self.cached_head(*pg, object).filter(|_| is_valid)?;
         Some(FastTarget {
             values: head.xattrs.places_for([(first.0, first.1.len()), (second.0, second.1.len())])?,
@@ -164,15 +164,20 @@ impl State {
         out: &mut Vec<u8>,
     ) -> Result<(), Misfit> {
         let FastWrite { pg, xattrs, journal, .. } = write;
-        let edited = self.heads.edit(target.place, self.generation, |key, head| {
-            (key.as_ptr() == target.key.as_ptr()).then(|| {
+        let edited = self.heads.edit(
+            target.place,
+            self.generation,
+            #[inline(always)]
+            |key, head| {
+                (key.as_ptr() == target.key.as_ptr()).then_some(())?;
                 let head = Arc::make_mut(head);
                 head.size = head.size.max(target.written.end);
                 head.xattrs.overwrite(target.values[0], &xattrs[0].1);
                 head.xattrs.overwrite(target.values[1], &xattrs[1].1);
                 put_head(out, key, head);
-            })
-        });
+                Some(())
+            },
+        );
         edited.ok_or(Misfit::Contradiction("its object has changed since it was planned"))?;
         let (header, entry) = journal.header_and_entry();
         put_journal(out, pg, [journal.first, journal.at + 1, journal.at], header, &[entry]);

@@ -103,7 +103,7 @@ impl State {
     pub(super) fn change_journal(&mut self, pg: PgId, change: &JournalChange) -> Result<(), Misfit> {
         let journal = match self.journals.get_mut(&pg) {
             Some(journal) => journal,
-            None if self.collections.contains(&pg) => self.journals.entry(pg).or_default(),
+            None if self.collections.contains(&pg) => self.journals.get_or_insert_with(pg, Journal::default),
             None => {
                 return Err(Misfit::Contradiction(
                     "it changes the journal of a collection that does not exist",
@@ -142,12 +142,11 @@ impl State {
         let changed = self.journals.iter_mut().filter(|(_, journal)| journal.is_changed);
         let take = |(pg, journal): (&PgId, &mut Journal)| {
             journal.is_changed = false;
-            journal.committing = Arc::new(mem::take(&mut journal.recent));
+            let next = journal.recent.successor();
+            journal.committing = Arc::new(mem::replace(&mut journal.recent, next));
             (*pg, JournalBatch { head: journal.head(), entries: Arc::clone(&journal.committing) })
         };
-        let mut batches: Vec<_> = changed.map(take).collect();
-        batches.sort_by_key(|(pg, _)| *pg);
-        batches
+        changed.map(take).collect()
     }
 
     pub(super) fn journals_committed(&mut self) {

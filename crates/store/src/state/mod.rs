@@ -27,7 +27,7 @@ mod walk;
 
 pub use apply::{Freed, Misfit};
 pub use fast_path::FastTarget;
-pub use journal_entries::JournalEntries;
+pub use journal_entries::{JournalEntries, JournalRun};
 pub use locate::Located;
 pub use plan::{Plan, PlanError, RESERVE_BLOCKS};
 pub use read_cache::ReadCache;
@@ -47,9 +47,8 @@ use crate::index::{Batch, Index, Snapshot, Space, Stored};
 use crate::limits::{BLOCK_BYTES, NUMBER_MAX, SHARD_BLOCKS};
 use bytes::Bytes;
 use cache::Cache;
-use cairn_types::PgId;
+use cairn_types::{PgId, SortedMap};
 use pending::Pending;
-use rustc_hash::FxHashMap;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::mem;
@@ -121,7 +120,7 @@ pub struct State {
     /// milliseconds.
     spent_omap: btree_map::IntoIter<(u64, Bytes), Option<Bytes>>,
     dropped_omaps: Vec<u64>,
-    journals: FxHashMap<PgId, journal::Journal>,
+    journals: SortedMap<PgId, journal::Journal>,
     dropped_journals: Vec<PgId>,
     /// Number of journal entries added since the last batch was taken.
     journal_changes: usize,
@@ -222,7 +221,7 @@ impl State {
             committing_omap: Arc::default(),
             spent_omap: btree_map::IntoIter::default(),
             dropped_omaps: Vec::new(),
-            journals: FxHashMap::default(),
+            journals: SortedMap::default(),
             dropped_journals: Vec::new(),
             journal_changes: 0,
             refs: BTreeMap::new(),
@@ -299,9 +298,9 @@ impl State {
     pub fn cached_head(
         &mut self,
         pg: PgId,
-        object: &cairn_types::ObjectId,
+        object: &cairn_types::ObjectKey,
     ) -> Option<(usize, &Bytes, &Arc<Head>)> {
-        let pg = self.span(pg).key_pg(pg, object.hash);
+        let pg = if self.spans.is_empty() { pg } else { self.span(pg).key_pg(pg, object.hash) };
         self.heads.guess(
             object.hash.into(),
             #[inline(always)]

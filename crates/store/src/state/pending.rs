@@ -200,25 +200,27 @@ impl Pending {
 
     /// The next adjacent blocks that the running checkpoint needs in place, at most `most`. Their
     /// transactions must be durable, that is at most `durable`. They count as being written.
-    #[inline]
+    #[inline(always)]
     pub fn next_for_checkpoint(&mut self, most: usize, durable: u64) -> Range<u64> {
-        let (newest, mut end) = (durable.min(self.cut.unwrap_or(0)), 0);
+        let (newest, mut run, mut left) = (durable.min(self.cut.unwrap_or(0)), 0..0, self.queue.len());
         self.due.clear();
-        for _ in 0..self.queue.len() {
-            let fits = |unit: &mut u64| self.due.len() < most && (self.due.is_empty() || *unit == end);
-            let Some(unit) = self.queue.pop_front_if(fits) else { break };
+        while left > 0
+            && self.due.len() < most
+            && let Some(unit) = self.queue.pop_front_if(|unit| run.is_empty() || *unit == run.end)
+        {
+            left -= 1;
             // Background write-back may have written it already.
             let Some(block) = self.blocks.get_mut(&unit).filter(|block| block.needed) else { continue };
             match block.begin_write(newest) {
                 Some(frame) => {
+                    run = unit - self.due.len() as u64..unit + 1;
                     self.due.push(frame);
-                    end = unit + 1;
                 }
                 // An older version is in flight, or the log is not durable that far.
                 None => self.queue.push_back(unit),
             }
         }
-        end - self.due.len() as u64..end
+        run
     }
 
     /// As [`Self::next_for_checkpoint`], for any blocks. It goes through them in rounds, in the order of the device.

@@ -150,6 +150,7 @@ impl ReadCache {
     }
 
     /// Forgets blocks that get new content.
+    #[inline]
     pub fn forget(&mut self, unit: u64, count: u64) {
         if self.content.is_none() || crate::Canary::StaleRead.is_on() {
             return;

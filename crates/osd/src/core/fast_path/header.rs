@@ -50,7 +50,48 @@ pub struct WriteHeader {
 
 cairn_wire::flat! {
     Info { user_version, mtime, expected_object_len, expected_write_len, snap_seq }
-    WriteHeader { pgid, order, request, answered_below, offset, size_before, info, hash, namespace, name, result }
+}
+
+/// As the macro would, but the strings are read straight to their places.
+impl Flat for WriteHeader {
+    const LEN_MIN: usize = PgId::LEN_MIN + Order::LEN_MIN + RequestId::LEN_MIN + 24 + Info::LEN_MIN + 4 + 24;
+
+    #[inline(always)]
+    fn put(&self, out: &mut &mut [u8]) -> Option<()> {
+        self.pgid.put(out)?;
+        self.order.put(out)?;
+        self.request.put(out)?;
+        self.answered_below.put(out)?;
+        self.offset.put(out)?;
+        self.size_before.put(out)?;
+        self.info.put(out)?;
+        self.hash.put(out)?;
+        put_bytes(&self.namespace, out)?;
+        put_bytes(&self.name, out)?;
+        put_bytes(&self.result, out)
+    }
+
+    #[inline(always)]
+    fn take(input: &mut &[u8]) -> Option<WriteHeader> {
+        (input.len() >= Self::LEN_MIN).then_some(())?;
+        let mut header = WriteHeader {
+            pgid: Flat::take(input)?,
+            order: Flat::take(input)?,
+            request: Flat::take(input)?,
+            answered_below: Flat::take(input)?,
+            offset: Flat::take(input)?,
+            size_before: Flat::take(input)?,
+            info: Flat::take(input)?,
+            hash: Flat::take(input)?,
+            namespace: Inline::EMPTY,
+            name: Inline::EMPTY,
+            result: Inline::EMPTY,
+        };
+        header.namespace.fill(take_bytes(input)?)?;
+        header.name.fill(take_bytes(input)?)?;
+        header.result.fill(take_bytes(input)?)?;
+        Some(header)
+    }
 }
 
 impl WriteHeader {
@@ -82,13 +123,16 @@ impl WriteHeader {
         }
     }
 
+    #[inline(always)]
     pub(super) fn names(&self, object: &ObjectId) -> bool {
         (object.pool, object.hash, object.snap) == (self.pgid.pool, self.hash, SnapId::HEAD)
             && object.key.is_empty()
-            && object.namespace.bytes().eq(self.namespace.iter().copied())
+            && (object.namespace.is_empty() && self.namespace.is_empty()
+                || *object.namespace.as_bytes() == *self.namespace)
             && *object.name.as_bytes() == *self.name
     }
 
+    #[inline(never)]
     pub(super) fn object(&self) -> ObjectKey {
         let [namespace, name] =
             [&self.namespace, &self.name].map(|text| String::from_utf8_lossy(text).into_owned());
@@ -165,66 +209,59 @@ impl From<LoggedWrite> for PgTransaction {
     }
 }
 
-/// A byte string of up to 63 bytes, without an allocation.
+/// A byte string of up to 63 bytes, without an allocation. Zeros follow it, and the last byte is its length.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[repr(C, align(8))]
-pub struct Inline {
-    bytes: [u8; 63],
-    len: u8,
-}
+#[repr(align(8))]
+pub struct Inline([u8; 64]);
 
 impl Inline {
+    pub(super) const EMPTY: Inline = Inline([0; 64]);
+
     /// Returns `None` if the string is too long.
-    #[inline(always)]
     pub fn of(bytes: &[u8]) -> Option<Inline> {
-        let mut inline = Inline { len: bytes.len() as u8, bytes: [0; 63] };
+        let mut inline = Inline::EMPTY;
+        inline.fill(bytes).map(|()| inline)
+    }
+
+    /// Sets the content of an empty one.
+    #[inline(always)]
+    pub(super) fn fill(&mut self, bytes: &[u8]) -> Option<()> {
         if !bytes.is_empty() {
-            inline.bytes.get_mut(..bytes.len())?.copy_from_slice(bytes);
+            self.0[..63].get_mut(..bytes.len())?.copy_from_slice(bytes);
+            self.0[63] = bytes.len() as u8;
         }
-        Some(inline)
+        Some(())
     }
 
     /// What `put` writes, as in [`Flat::put`].
     #[inline(always)]
     pub(in crate::core) fn filled(put: impl FnOnce(&mut &mut [u8]) -> Option<()>) -> Option<Inline> {
-        let mut bytes = [0; 63];
-        let mut rest = &mut bytes[..];
+        let mut bytes = [0; 64];
+        let mut rest = &mut bytes[..63];
         put(&mut rest)?;
-        Some(Inline { len: 63 - rest.len() as u8, bytes })
+        bytes[63] = 63 - rest.len() as u8;
+        Some(Inline(bytes))
     }
 
     #[inline(always)]
     pub(crate) fn is_text(&self) -> bool {
-        // With the zeros after it, this takes no loop.
-        self.len == 0
-            || self.bytes.iter().fold(0, |all, byte| all | byte).is_ascii()
-            || str::from_utf8(self).is_ok()
+        // With the bytes after it, this takes no loop.
+        self.is_empty() || self.0.is_ascii() || str::from_utf8(self).is_ok()
     }
 }
 
 impl std::ops::Deref for Inline {
     type Target = [u8];
 
+    #[inline(always)]
     fn deref(&self) -> &[u8] {
-        &self.bytes[..self.len.into()]
+        &self.0[..usize::from(self.0[63] % 64)]
     }
 }
 
 impl fmt::Debug for Inline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.escape_ascii())
-    }
-}
-
-impl Flat for Inline {
-    #[inline(always)]
-    fn put(&self, out: &mut &mut [u8]) -> Option<()> {
-        put_bytes(self, out)
-    }
-
-    #[inline(always)]
-    fn take(input: &mut &[u8]) -> Option<Inline> {
-        Inline::of(take_bytes(input)?)
     }
 }
 

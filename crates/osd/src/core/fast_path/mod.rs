@@ -14,6 +14,7 @@ pub use header::{Inline, LoggedWrite, WriteHeader};
 use super::Osd;
 use cairn_pg::ClientOp;
 use cairn_types::PgId;
+use cairn_wire::op::{OpKind, OpRequest};
 
 /// Clients' reads and writes of data since the start of an OSD.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,6 +32,24 @@ pub struct PathCounts {
     pub declined_writes: DeclinedCounts,
 }
 
+/// The direction in which the last operation of a request moves data.
+#[derive(Clone, Copy)]
+pub(super) enum Transfer {
+    Read,
+    Write,
+}
+
+impl Transfer {
+    #[inline]
+    pub fn of(request: &OpRequest) -> Option<Transfer> {
+        match request.ops.last()?.kind {
+            OpKind::Read { .. } | OpKind::SparseRead { .. } => Some(Transfer::Read),
+            OpKind::Write { .. } | OpKind::WriteFull { .. } => Some(Transfer::Write),
+            _ => None,
+        }
+    }
+}
+
 impl Osd {
     /// Turns the fast path on or off, at any time. It is on at first.
     pub fn set_fast_path(&mut self, is_on: bool) {
@@ -43,22 +62,26 @@ impl Osd {
     }
 
     /// Earlier events must not be overtaken.
-    fn may_take_fast_path(&self) -> bool {
+    pub(super) fn may_take_fast_path(&self) -> bool {
         self.has_fast_path && self.todo.is_empty()
     }
 
     /// Starts an operation that was just registered, if it fits the fast path. Returns whether it has.
-    pub(super) fn start_fast_path(&mut self, pgid: PgId, op: &ClientOp, is_for_replica: bool) -> bool {
-        use cairn_wire::op::OpKind::{Read, SparseRead, Write, WriteFull};
-
-        match self.ops.get(&op.id).and_then(|op| op.request.ops.last()).map(|last| &last.kind) {
-            Some(Read { .. } | SparseRead { .. }) => {
+    pub(super) fn start_fast_path(
+        &mut self,
+        pgid: PgId,
+        op: &ClientOp,
+        transfer: Transfer,
+        is_for_replica: bool,
+    ) -> bool {
+        match transfer {
+            Transfer::Read => {
                 let has_started = self.start_fast_read(pgid, op, is_for_replica).is_some();
                 self.path_counts.reads += 1;
                 self.path_counts.short_reads += u64::from(has_started);
                 has_started
             }
-            Some(Write { .. } | WriteFull { .. }) => {
+            Transfer::Write => {
                 let started = self.start_fast_write(pgid, op);
                 self.path_counts.writes += 1;
                 match started {
@@ -67,7 +90,6 @@ impl Osd {
                 }
                 started.is_ok()
             }
-            _ => false,
         }
     }
 }

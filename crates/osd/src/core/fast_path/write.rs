@@ -94,7 +94,7 @@ fn header_of(
     info: Info,
     result: Inline,
 ) -> Option<WriteHeader> {
-    op.object.key.is_empty().then_some(WriteHeader {
+    let mut header = WriteHeader {
         pgid: op.pgid,
         order,
         request: op.request.request,
@@ -103,10 +103,13 @@ fn header_of(
         size_before,
         info,
         hash: op.object.hash,
-        namespace: Inline::of(op.object.namespace.as_bytes())?,
-        name: Inline::of(op.object.name.as_bytes())?,
+        namespace: Inline::EMPTY,
+        name: Inline::EMPTY,
         result,
-    })
+    };
+    header.namespace.fill(op.object.namespace.as_bytes())?;
+    header.name.fill(op.object.name.as_bytes())?;
+    op.object.key.is_empty().then_some(header)
 }
 
 impl HostedPg {
@@ -165,7 +168,7 @@ impl Osd {
         let fits_beside =
             |promised| self.fullness.has_ample_room(takes, before.plus(promised), self.config.failsafe_full);
         if is_marked_full(map, pgid)
-            || !self.peers.have_room_for(group.pg.replicas(), takes, before)
+            || !self.peers.have_room_for(group.pg.fast_replicas(), takes, before)
             || !fits_beside(self.peers.promised_at_most()) && !fits_beside(self.peers.promised())
         {
             return Err(Declined::NoRoom);
@@ -174,9 +177,9 @@ impl Osd {
         // Log, send and store. Nothing has changed before.
         let entry = group.entry_of(&header, op.object.clone(), data);
         let token = group.pg.log_fast_write(ordered.id, &entry);
-        for osd in group.pg.replicas() {
-            let message = PeerMessage::Write { seq: 0, header, data: data.clone(), coded: coded.clone() };
-            self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
+        for &osd in group.pg.fast_replicas() {
+            let make = |seq| PeerMessage::Write { seq, header, data: data.clone(), coded: coded.clone() };
+            self.peers.send_made(self.now.steady, osd, (make, price), map, &mut self.out);
         }
         // The next write of the object goes by the cache, and need not wait for this one.
         if !Canary::StaleHandle.is_on() {
@@ -220,8 +223,10 @@ impl Osd {
     ) -> Option<(&mut HostedPg, ObjectKey)> {
         (self.may_take_fast_path() && self.is_up()).then_some(())?;
         let (group, order) = (self.pgs.get_mut(&header.pgid)?, &header.order);
-        let known = group.pg.log().get(order.prior_version).map(|entry| &entry.object);
-        let object = known.filter(|object| header.names(object)).cloned().unwrap_or_else(|| header.object());
+        let object = match group.pg.log().get(order.prior_version) {
+            Some(prior) if header.names(&prior.object) => prior.object.clone(),
+            _ => header.object(),
+        };
         let end = header.offset.saturating_add(data.data().len() as u64);
         let reach = DirtyRange::default().with(header.offset.min(header.size_before), end);
         group.pg.accepts_fast_write(self.now, from, order, &object, Some(reach)).then_some((group, object))
@@ -235,15 +240,14 @@ impl Osd {
     }
 
     /// On each copy: goes on with a write that the store has made durable.
-    pub(in crate::core) fn end_fast_write(&mut self, pgid: PgId, token: PersistToken) -> Option<()> {
-        (self.may_take_fast_path() && !self.trims.has_turn(pgid)).then_some(())?;
-        match self.pgs.get_mut(&pgid)?.pg.end_fast_write(self.now, token)? {
+    #[inline(always)]
+    pub(in crate::core) fn end_fast_write(&mut self, pgid: PgId, stored: Stored) {
+        match stored {
             Stored::Reply(to, epoch, version) => {
                 self.peers.note_durable(to, Durable { pgid, epoch, version })
             }
             Stored::Confirm(version) => self.confirm(self.whoami(), pgid, version),
         }
-        Some(())
     }
 
     /// On the primary: takes the reply of a replica.

@@ -63,7 +63,6 @@ impl Outbox {
     }
 }
 
-#[inline(always)]
 fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
     match *message {
         PeerMessage::Write { ref header, ref data, ref coded, .. } => {
@@ -128,21 +127,40 @@ impl Sender {
         if let Connection::Open(conn) = self.connection { Some(conn) } else { None }
     }
 
-    #[inline(always)]
     pub fn send(&mut self, message: PeerMessage, price: Price, out: &mut Vec<Effect>) {
         let lane = match &message {
             PeerMessage::Pg { message, .. } => message.body.lane(),
             PeerMessage::Shelf { message, .. } => message.lane(),
             _ => Lane::Client,
         };
+        self.transmit(lane, |seq| numbered(&message, seq), price, out).push_back((message, price));
+    }
+
+    /// Sends on the client lane. To make a large message twice costs less than to move and copy it.
+    #[inline(always)]
+    pub fn send_made(&mut self, make: impl Fn(u64) -> PeerMessage, price: Price, out: &mut Vec<Effect>) {
+        self.transmit(Lane::Client, &make, price, out).push_back((make(0), price));
+    }
+
+    /// Sends the next message if the link is open. Returns the list that keeps it until it is acknowledged.
+    #[inline(always)]
+    fn transmit(
+        &mut self,
+        lane: Lane,
+        make: impl FnOnce(u64) -> PeerMessage,
+        price: Price,
+        out: &mut Vec<Effect>,
+    ) -> &mut VecDeque<(PeerMessage, Price)> {
         self.room.sent(price);
         let outbox = &mut self.outboxes[usize::from(lane == Lane::Recovery)];
         if let Connection::Open(conn) = self.connection {
-            let seq = outbox.acked + outbox.messages.len() as u64 + 1;
-            let message = numbered(&message, seq);
-            out.push(Effect::Send { conn, lane, message });
+            out.push(Effect::Send {
+                conn,
+                lane,
+                message: make(outbox.acked + outbox.messages.len() as u64 + 1),
+            });
         }
-        outbox.messages.push_back((message, price));
+        &mut outbox.messages
     }
 
     pub fn greet(
@@ -244,6 +262,7 @@ impl Receiver {
 
     /// Counts a message as received. It is acknowledged together with later ones, or at once if this returns
     /// true.
+    #[inline(always)]
     pub fn took(&mut self, (lane, price): (Lane, Price), ack_at: Steady, ack_every: u64) -> bool {
         *self.received.of_mut(lane) += 1;
         self.room.received(price);

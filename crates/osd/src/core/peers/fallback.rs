@@ -150,7 +150,7 @@ impl Peers {
 
     /// Tries the cluster network for the links that have stayed on the public one for long enough.
     pub(super) fn try_to_return(&mut self, now: Steady, out: &mut Vec<Effect>) {
-        for (&osd, peer) in &mut self.peers {
+        for (&osd, peer) in self.peers.iter_mut() {
             let Some(route) = &mut peer.route else { continue };
             let is_away = route.used.0 == Network::Public && peer.sender.open_conn().is_some();
             let is_faulty = self.faulty.contains(&peer.addr.socket.ip());

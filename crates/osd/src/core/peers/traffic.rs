@@ -1,7 +1,7 @@
 //! Messages of groups, which links number and resend.
 
 use super::Peers;
-use crate::core::network::link::{Arrival, Connection};
+use crate::core::network::link::{Arrival, Connection, Sender};
 use crate::core::space::credit::Price;
 use crate::core::{ConnId, Durable, Effect, PeerMessage};
 use cairn_core::Steady;
@@ -34,6 +34,7 @@ impl Peers {
     }
 
     /// Keeps a reply for [`Peers::tell_durable`]. It also stands for the earlier writes of its group.
+    #[inline(always)]
     pub fn note_durable(&mut self, to: OsdId, write: Durable) {
         let mut recent = self.durable.iter_mut().rev().take(8);
         match recent.find(|(_, earlier)| earlier.pgid == write.pgid) {
@@ -45,7 +46,6 @@ impl Peers {
     }
 
     /// Sends a message over the link, which gives it its number.
-    #[inline(always)]
     pub fn send_numbered(
         &mut self,
         now: Steady,
@@ -54,13 +54,45 @@ impl Peers {
         map: &OsdMap,
         out: &mut Vec<Effect>,
     ) {
+        self.use_link(now, to, map, out, |sender, out| sender.send(message, price, out));
+    }
+
+    /// The same for a message of the client lane that `make` returns with a number.
+    #[inline(always)]
+    pub fn send_made(
+        &mut self,
+        now: Steady,
+        to: OsdId,
+        (make, price): (impl Fn(u64) -> PeerMessage, Price),
+        map: &OsdMap,
+        out: &mut Vec<Effect>,
+    ) {
+        self.use_link(
+            now,
+            to,
+            map,
+            out,
+            #[inline(always)]
+            |sender, out| sender.send_made(make, price, out),
+        );
+    }
+
+    #[inline(always)]
+    fn use_link(
+        &mut self,
+        now: Steady,
+        to: OsdId,
+        map: &OsdMap,
+        out: &mut Vec<Effect>,
+        send: impl FnOnce(&mut Sender, &mut Vec<Effect>),
+    ) {
         self.tell_durable(now, map, out);
         let peer = match self.peers.get_mut(&to) {
             None => self.peer(now, to, map),
             known => known,
         };
         let Some(peer) = peer else { return };
-        peer.sender.send(message, price, out);
+        send(&mut peer.sender, out);
         if matches!(peer.sender.connection, Connection::Idle(_)) {
             self.connect(now, out);
         }
@@ -79,9 +111,9 @@ impl Peers {
         let mut all = std::mem::take(&mut self.durable);
         all.sort_by_key(|(to, _)| *to);
         for part in all.chunk_by(|a, b| a.0 == b.0).flat_map(|part| part.chunks(Durable::COUNT_MAX)) {
-            let message =
-                PeerMessage::Durable { seq: 0, writes: part.iter().map(|(_, write)| *write).collect() };
-            self.send_numbered(now, part[0].0, (message, Price::default()), map, out);
+            let make =
+                |seq| PeerMessage::Durable { seq, writes: part.iter().map(|(_, write)| *write).collect() };
+            self.send_made(now, part[0].0, (make, Price::default()), map, out);
         }
         all.clear();
         self.durable = all;
