@@ -2,6 +2,7 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
+use crate::harness::wait::next_of;
 use crate::harness::hosts::Host;
 use crate::harness::vm::terminal;
 use crate::harness::{SOON, soon, tools};
@@ -31,10 +32,10 @@ pub fn outages(host: &Host, subject: &str) -> Vec<String> {
 /// Types a command at the console, and returns its output as one line. `then` follows it.
 fn typed(host: &Host, command: &str, then: &str) -> String {
     let (mut keys, lines) = terminal(host, "web");
-    while !lines.recv_timeout(SOON).unwrap().contains("built-in commands") {}
+    while !next_of(&lines, SOON).unwrap().contains("built-in commands") {}
     writeln!(keys, "echo; echo said: $({command}); {then}").unwrap();
     loop {
-        if let Some(said) = lines.recv_timeout(SOON).unwrap().strip_prefix("said: ") {
+        if let Some(said) = next_of(&lines, SOON).unwrap().strip_prefix("said: ") {
             return said.to_owned();
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
+use crate::harness::wait::Wait;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Neighbour};
 use crate::harness::vm::{processes, terminal, transport, why};
@@ -78,11 +79,11 @@ impl Pings {
 #[track_caller]
 pub fn next<'a>(all: &'a [Host], by: &Host) -> (&'a Host, String, u64) {
     static WORDS: AtomicU32 = AtomicU32::new(0);
-    let begun = Instant::now();
-    while begun.elapsed() < SOON {
+    let wait = Wait::begin();
+    while wait.is_within(SOON) {
         let vm = vm(by);
         let Some(host) = all.iter().find(|host| vm["node"] == host.name.as_str()) else {
-            crate::harness::pause(begun);
+            crate::harness::pause(wait.begun);
             continue;
         };
         let ((mut keys, lines), until) = (terminal(host, "web"), Instant::now() + CONSOLE_PATIENCE);

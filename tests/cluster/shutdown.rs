@@ -2,6 +2,7 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
+use crate::harness::wait::next_of;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::released::{MACHINES, document, isolated};
@@ -48,7 +49,7 @@ fn last_end(host: &Host) -> String {
     });
     let lines = console(host, "web");
     loop {
-        if let Some(end) = lines.recv_timeout(2 * SOON).unwrap().strip_prefix("guest: was ") {
+        if let Some(end) = next_of(&lines, SOON).unwrap().strip_prefix("guest: was ") {
             return end.to_owned();
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
+use crate::harness::wait::next_of;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::{boot, console, signal, terminal, transport};
 use crate::harness::{SOON, cd, soon};
@@ -100,7 +101,7 @@ impl<'a> Guest<'a> {
 #[track_caller]
 fn says(lines: &Receiver<String>, what: &str) -> String {
     loop {
-        if let Some((_, rest)) = lines.recv_timeout(SOON).expect(what).split_once(what) {
+        if let Some((_, rest)) = next_of(lines, SOON).expect(what).split_once(what) {
             return rest.trim().to_owned();
         }
     }

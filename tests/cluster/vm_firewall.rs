@@ -2,6 +2,7 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
+use crate::harness::wait::Wait;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::terminal;
@@ -10,7 +11,7 @@ use crate::vm_host::{becomes, one_machine, sh, shown};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Echoes on two ports. `n` is its number in the network.
 ///
@@ -61,8 +62,8 @@ fn start_guest(host: &Host, name: &str, number: u8, options: &str) {
 #[track_caller]
 pub fn run(by: &Host, vm: &str, command: &str) -> String {
     static COMMANDS: AtomicU32 = AtomicU32::new(0);
-    let (id, begun) = (format!("<{}>", COMMANDS.fetch_add(1, Ordering::Relaxed)), Instant::now());
-    while begun.elapsed() < SOON {
+    let (id, wait) = (format!("<{}>", COMMANDS.fetch_add(1, Ordering::Relaxed)), Wait::begin());
+    while wait.is_within(SOON) {
         let (mut keys, lines) = terminal(by, vm);
         // A console that has ended is noticed below.
         let _ = writeln!(keys, "{id} {command}");
@@ -71,7 +72,7 @@ pub fn run(by: &Host, vm: &str, command: &str) -> String {
                 return answer.trim().to_owned();
             }
         }
-        crate::harness::pause(begun);
+        crate::harness::pause(wait.begun);
     }
     panic!("VM {vm} does not answer to {command}")
 }

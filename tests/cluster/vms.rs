@@ -2,6 +2,7 @@
 //!
 //! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
+use crate::harness::wait::Wait;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::transcript::{self, words, writes};
@@ -41,10 +42,9 @@ const OUTAGE_S: u64 = 20;
 /// Returns what the guest says next after `what`.
 #[track_caller]
 fn says(lines: &Receiver<String>, what: &str) -> String {
-    // Beside other clusters, an emulated guest boots for two minutes.
-    let until = Instant::now() + 3 * SOON;
+    let wait = Wait::begin();
     loop {
-        let line = lines.recv_timeout(until.saturating_duration_since(Instant::now())).unwrap();
+        let line = wait.receive(lines, SOON).unwrap();
         if let Some(rest) = line.strip_prefix(&format!("guest: {what} ")) {
             return rest.to_owned();
         }

@@ -1,6 +1,7 @@
 //! A guest with Debian's cloud kernel, busybox and a script, all in memory. It runs in QEMU without hardware
 //! acceleration. Its only disk is the image under test.
 
+use super::wait::{Wait, next_of};
 use super::cpio::Cpio;
 use super::hosts::Host;
 use super::{Cluster, tools};
@@ -9,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Longest wait for the guest. Without hardware acceleration, its kernel alone needs ten seconds to boot.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -110,9 +111,9 @@ impl Guest {
     /// Waits for a line of the script that begins with `what`, and returns the rest of the line.
     #[track_caller]
     pub fn says(&mut self, what: &str) -> String {
-        let until = Instant::now() + PATIENCE;
+        let wait = Wait::begin();
         loop {
-            match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            match wait.receive(&self.lines, PATIENCE) {
                 Ok(line) => {
                     let said = line.strip_prefix(MARK).and_then(|said| said.strip_prefix(what));
                     let said = said.map(|rest| rest.trim().to_owned());
@@ -148,7 +149,7 @@ impl Guest {
     /// Waits until the guest has powered off.
     #[track_caller]
     pub fn wait(mut self) {
-        while self.lines.recv_timeout(PATIENCE).is_ok() {}
+        while next_of(&self.lines, PATIENCE).is_ok() {}
         assert!(self.qemu.wait().unwrap().success());
     }
 

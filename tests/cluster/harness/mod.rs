@@ -14,6 +14,7 @@
 //! | the mgr's metrics | `metrics` |
 //! | servers that get notices | `sinks` |
 //! | times in which this machine stands still | `stalls` |
+//! | waits that allow for a busy machine | `wait` |
 //! | other programs | `tools` |
 //! | guests in QEMU | `guest`, `cpio` |
 //! | VMs of a cluster | `vm` |
@@ -44,6 +45,7 @@ pub mod stalls;
 pub mod tools;
 pub mod transcript;
 pub mod vm;
+pub mod wait;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -54,6 +56,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use wait::Wait;
 
 /// Longest wait for something that normally happens soon, on a busy machine.
 pub const SOON: Duration = Duration::from_secs(120);
@@ -258,10 +261,10 @@ pub fn report_time(what: &str, time: Duration) {
 /// Waits until `test` returns true, and panics after [`SOON`].
 #[track_caller]
 pub fn soon(what: &str, mut test: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let wait = Wait::begin();
     while !test() {
-        assert!(begun.elapsed() < SOON, "not within {SOON:?}: {what}");
-        pause(begun);
+        assert!(wait.is_within(SOON), "not within {SOON:?}: {what}");
+        pause(wait.begun);
     }
 }
 

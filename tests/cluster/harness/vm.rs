@@ -1,11 +1,11 @@
 //! VMs of a cluster, with the guests of `guest`.
 
+use super::wait::Wait;
 use super::SOON;
 use super::hosts::Host;
 use std::io::{BufRead, BufReader};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Instant;
 
 /// The process ids of a program on a machine, with their states, such as `T` for a stopped one.
 pub fn processes(host: &Host, program: &str) -> Vec<(u32, char)> {
@@ -76,9 +76,9 @@ pub fn attach(mut command: Command) -> (ChildStdin, Receiver<String>) {
 #[track_caller]
 pub fn boot(lines: &Receiver<String>) -> String {
     while lines.try_recv().is_ok() {}
-    let until = Instant::now() + SOON;
+    let wait = Wait::begin();
     loop {
-        let line = lines.recv_timeout(until.saturating_duration_since(Instant::now())).unwrap();
+        let line = wait.receive(lines, SOON).unwrap();
         if let Some(boot) = line.strip_prefix("guest: boot ") {
             return boot.to_owned();
         }

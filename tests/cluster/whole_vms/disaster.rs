@@ -4,6 +4,7 @@
 
 use super::backups::{back_up_changes, flip};
 use super::*;
+use crate::harness::wait::next_of;
 use crate::harness::SOON;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::Hosts;
@@ -45,7 +46,7 @@ impl Console {
 
     fn wait_for(&self, start: &str) -> String {
         let mut seen = Vec::new();
-        while let Ok(line) = self.1.recv_timeout(3 * SOON) {
+        while let Ok(line) = next_of(&self.1, SOON) {
             match line.split_once(start) {
                 Some((_, rest)) => return rest.trim().to_owned(),
                 None if seen.len() < 200 => seen.push(line),

@@ -3,6 +3,7 @@
 //! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use super::*;
+use crate::harness::wait::next_of;
 use crate::harness::vm::terminal;
 use crate::harness::{SOON, guest::write_system, soon};
 use crate::vm_host::one_machine;
@@ -218,7 +219,7 @@ fn a_uefi_disk_without_its_variables_starts_its_loader() {
         sh(host, &format!("cairn vm {command}"));
         let (_keys, lines) = terminal(host, "web");
         // The firmware is silent while it reads the kernel, in small pieces.
-        let said = std::iter::repeat_with(|| lines.recv_timeout(5 * SOON).unwrap())
+        let said = std::iter::repeat_with(|| next_of(&lines, 2 * SOON).unwrap())
             .find(|line| line.contains("starting Boot"));
         assert!(said.as_ref().unwrap().contains("grubx64.efi"), "{command}: {said:?}");
         sh(host, "cairn vm stop web && cairn vm rm web --disks");
@@ -260,7 +261,7 @@ fn each_kind_of_definition_boots_with_its_uuid() {
         eprintln!("{}", sh(host, &format!("cairn vm import {arguments} --name web --bridge user")));
         sh(host, "cairn vm set web --memory 192MiB --cpus 1 && cairn vm start web");
         let (_keys, lines) = terminal(host, "web");
-        let said = std::iter::repeat_with(|| lines.recv_timeout(2 * SOON).unwrap())
+        let said = std::iter::repeat_with(|| next_of(&lines, SOON).unwrap())
             .find(|line| line.starts_with("has "));
         assert!(
             said.as_ref().is_some_and(|it| it.contains(UUID) && it.contains(also_seen)),
