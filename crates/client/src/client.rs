@@ -4,6 +4,7 @@ use crate::core::check;
 use crate::core::limits::MAP_BATCHES_MAX;
 use crate::driver::{self, Handle};
 use crate::error::ClientError;
+use crate::image::DataObjects;
 use crate::io::{At, Listing, ObjectIo, OpAnswer, OpError, Watch, WatchHandler};
 use cairn_crush::placement::object_hash;
 use cairn_mon_api::timing::{SESSION_BEACON_MS, SESSION_SILENT_MS};
@@ -375,6 +376,22 @@ impl ObjectIo for Pool {
         Either::Right(self.handle().operate(object, snaps, ops, data, flags, self.timeout))
     }
 
+    #[inline(always)]
+    fn operate_on_data(
+        &self,
+        (objects, index): (&DataObjects, u64),
+        at: At,
+        ops: Vec<Op>,
+        data: Payload,
+        flags: OpFlags,
+    ) -> impl Future<Output = Result<OpAnswer, OpError>> {
+        let ((name, hash), (snap, snaps)) = (objects.name_and_hash(index), at.parts());
+        debug_assert_eq!(hash, object_hash(&self.namespace, "", &name));
+        let (namespace, key) = (String::from(&*self.namespace), String::new());
+        let object = ObjectId { pool: self.id, hash, namespace, key, name, snap };
+        self.handle().operate(object, snaps, ops, data, flags, self.timeout)
+    }
+
     async fn next_snap(&self) -> Result<SnapId, OpError> {
         let command = match self.snap_owner() {
             Some(namespace) => PoolCommand::NextSnapOf((self.id, namespace)),
@@ -511,7 +528,7 @@ impl ObjectIo for Pool {
     }
 
     fn now(&self) -> cairn_core::Steady {
-        cairn_net::clock::now().steady
+        cairn_net::clock::steady()
     }
 
     async fn sleep(&self, duration: Duration) {

@@ -1,11 +1,12 @@
 //! The interface to a pool on which images and commands are built. [`crate::Pool`] implements it for a
 //! cluster; tests and simulations have their own implementations.
 
+use crate::image::DataObjects;
 use bytes::Bytes;
 use cairn_mon_api::timing::LOCK_FENCE_MS;
 use cairn_mon_client::CallError;
 use cairn_types::{Epoch, ObjectId, PoolId, SessionId, SnapId};
-use cairn_wire::op::{NotifyReply, Op, OpFlags, OpKind, OpOutput, OpResult, SnapContext};
+use cairn_wire::op::{NotifyReply, Op, OpFlags, OpKind, OpOutput, OpReply, OpResult, SnapContext};
 use cairn_wire::{ErrorCode, Payload};
 use std::fmt;
 use std::future::Future;
@@ -70,6 +71,19 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
         flags: OpFlags,
     ) -> impl Future<Output = Result<OpAnswer, OpError>> + Send {
         self.operate_at(object, At::Head, ops, data, flags)
+    }
+
+    /// As [`ObjectIo::operate_at`], for valid operations on a data object of an image.
+    #[doc(hidden)]
+    fn operate_on_data(
+        &self,
+        (objects, index): (&DataObjects, u64),
+        at: At,
+        ops: Vec<Op>,
+        data: Payload,
+        flags: OpFlags,
+    ) -> impl Future<Output = Result<OpAnswer, OpError>> + Send {
+        async move { self.operate_at(&objects.name(index), at, ops, data, flags).await }
     }
 
     /// Assigns a number to a new snapshot. It is higher than all earlier ones of the pool.
@@ -222,6 +236,18 @@ pub struct OpAnswer {
     pub results: Vec<OpResult>,
     /// Data that was read: the segments announced in `results`, in order.
     pub data: Payload,
+}
+
+impl OpAnswer {
+    #[inline(always)]
+    pub(crate) fn of(reply: OpReply, data: Payload) -> OpAnswer {
+        OpAnswer {
+            epoch: reply.epoch,
+            user_version: reply.user_version,
+            results: reply.results.into_vec(),
+            data,
+        }
+    }
 }
 
 /// A page of a listing.

@@ -79,7 +79,18 @@ impl<K: Copy + Into<u64>, V> RingMap<K, V> {
     /// Removes an entry.
     #[inline]
     pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.remove_at(self.search(*key).ok()?)
+    }
+
+    /// Removes an entry if its value passes a test.
+    #[inline(always)]
+    pub fn remove_if(&mut self, key: &K, is_due: impl FnOnce(&V) -> bool) -> Option<V> {
         let at = self.search(*key).ok()?;
+        if is_due(self.slots[at].1.as_ref()?) { self.remove_at(at) } else { None }
+    }
+
+    #[inline(always)]
+    fn remove_at(&mut self, at: usize) -> Option<V> {
         let value = if at == 0 { self.slots.pop_front()?.1 } else { self.slots[at].1.take() };
         self.len -= usize::from(value.is_some());
         if self.slots.len() != self.len || self.is_oversized() {

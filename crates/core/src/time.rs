@@ -34,7 +34,7 @@ impl Steady {
     #[must_use]
     #[inline]
     pub fn plus_ms(self, ms: u64) -> Steady {
-        self + Duration::from_millis(ms)
+        Steady(self.0.saturating_add(ms.saturating_mul(1_000)))
     }
 
     /// Returns when work that repeats is due next: after `interval` at the latest.

@@ -68,40 +68,50 @@ pub fn hash4(mut a: u32, mut b: u32, mut c: u32, mut d: u32) -> u32 {
 ///
 /// Lengths above 4 GiB wrap, as they do in Ceph. No object name is that long.
 pub fn hash_bytes(parts: &[&[u8]]) -> u32 {
-    let len: usize = parts.iter().map(|part| part.len()).sum();
-    let (mut a, mut b, mut c) = (GOLDEN, GOLDEN, 0_u32);
-    let mut block = [0_u8; 12];
-    let mut filled = 0;
-    for part in parts {
-        // Only what does not fill a block of its own goes byte by byte.
-        let (whole, rest) = if filled == 0 { part.as_chunks() } else { (&[][..], *part) };
-        for block in whole {
-            add_block(block, &mut a, &mut b, &mut c, 0);
-            mix(&mut a, &mut b, &mut c);
-        }
-        for &byte in rest {
-            block[filled] = byte;
-            filled += 1;
-            if filled == block.len() {
-                add_block(&block, &mut a, &mut b, &mut c, 0);
-                mix(&mut a, &mut b, &mut c);
-                filled = 0;
-            }
-        }
+    match parts {
+        [only] => PartialHash::EMPTY.finish(only),
+        _ => PartialHash::EMPTY.finish(&parts.concat()),
     }
-    block[filled..].fill(0);
-    c = c.wrapping_add(len as u32);
-    // In the last block the lowest byte of `c` holds the length, so the block's own bytes are shifted by one.
-    add_block(&block, &mut a, &mut b, &mut c, 8);
-    mix(&mut a, &mut b, &mut c);
-    c
 }
 
-fn add_block(block: &[u8; 12], a: &mut u32, b: &mut u32, c: &mut u32, c_shift: u32) {
-    let word = |at: usize| u32::from_le_bytes([block[at], block[at + 1], block[at + 2], block[at + 3]]);
-    *a = a.wrapping_add(word(0));
-    *b = b.wrapping_add(word(4));
-    *c = c.wrapping_add(word(8) << c_shift);
+/// The state of [`hash_bytes`] after whole blocks.
+#[derive(Clone, Copy, Debug)]
+pub struct PartialHash {
+    words: [u32; 3],
+    len: usize,
+}
+
+impl PartialHash {
+    pub const EMPTY: PartialHash = PartialHash { words: [GOLDEN, GOLDEN, 0], len: 0 };
+
+    /// Adds the whole blocks of `bytes`, and returns the rest.
+    #[inline(always)]
+    pub fn add<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let (whole, rest) = bytes.as_chunks();
+        whole.iter().for_each(|block| self.add_block(block, 0));
+        self.len += size_of_val(whole);
+        rest
+    }
+
+    /// The hash of the string that ends with these bytes.
+    #[inline]
+    pub fn finish(mut self, bytes: &[u8]) -> u32 {
+        let (rest, mut last) = (self.add(bytes), [0; 12]);
+        last[..rest.len()].copy_from_slice(rest);
+        self.words[2] = self.words[2].wrapping_add((self.len + rest.len()) as u32);
+        // In the last block the lowest byte of `c` holds the length, so the block's own bytes are shifted by one.
+        self.add_block(&last, 8);
+        self.words[2]
+    }
+
+    #[inline(always)]
+    fn add_block(&mut self, block: &[u8; 12], c_shift: u32) {
+        let ([a, b, c], word) = (&mut self.words, |at: usize| u32::from_le_bytes(block.as_chunks().0[at]));
+        *a = a.wrapping_add(word(0));
+        *b = b.wrapping_add(word(1));
+        *c = c.wrapping_add(word(2) << c_shift);
+        mix(a, b, c);
+    }
 }
 
 #[cfg(test)]

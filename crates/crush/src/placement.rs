@@ -4,7 +4,7 @@
 
 mod map;
 
-use crate::hash::{hash_bytes, hash2};
+use crate::hash::{PartialHash, hash_bytes, hash2};
 use crate::{NO_ITEM, Placer, Scratch};
 use cairn_types::{OsdId, OsdSet, PgId, PoolId, Weight};
 use std::collections::BTreeMap;
@@ -54,6 +54,33 @@ pub fn object_hash(namespace: &str, key: &str, name: &str) -> u32 {
     match namespace {
         "" => hash_bytes(&[placed_by.as_bytes()]),
         _ => hash_bytes(&[namespace.as_bytes(), &[NAMESPACE_SEPARATOR], placed_by.as_bytes()]),
+    }
+}
+
+/// [`object_hash`] for names with a common beginning, which is hashed only once.
+#[derive(Clone, Debug)]
+pub struct NameHasher {
+    namespace: String,
+    /// The state after so many bytes of the name; `None` if no block ends within the common ones.
+    begun: Option<(PartialHash, usize)>,
+}
+
+impl NameHasher {
+    pub fn new(namespace: &str, beginning: &str) -> NameHasher {
+        let separator: &[u8] = if namespace.is_empty() { &[] } else { &[NAMESPACE_SEPARATOR] };
+        let (common, mut hash) =
+            ([namespace.as_bytes(), separator, beginning.as_bytes()].concat(), PartialHash::EMPTY);
+        let hashed = beginning.len().checked_sub(hash.add(&common).len());
+        NameHasher { namespace: namespace.to_owned(), begun: hashed.map(|hashed| (hash, hashed)) }
+    }
+
+    /// The hash of a name with that beginning.
+    #[inline]
+    pub fn hash(&self, name: &str) -> u32 {
+        match self.begun {
+            Some((hash, hashed)) => hash.finish(&name.as_bytes()[hashed..]),
+            None => object_hash(&self.namespace, "", name),
+        }
     }
 }
 

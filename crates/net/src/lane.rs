@@ -55,7 +55,7 @@ pub(crate) struct LaneTask {
     peer_goodbye: bool,
     read_done: bool,
 
-    batch: Vec<Frame>,
+    batch: VecDeque<Frame>,
     out: VecDeque<Bytes>,
     /// Headers and short segments, collected before they are moved to `out`.
     scratch: BytesMut,
@@ -99,7 +99,7 @@ impl LaneTask {
             held: None,
             peer_goodbye: false,
             read_done: false,
-            batch: Vec::new(),
+            batch: VecDeque::new(),
             out: VecDeque::new(),
             scratch: BytesMut::new(),
             out_cost: 0,
@@ -304,6 +304,7 @@ impl LaneTask {
         }
     }
 
+    #[inline(always)]
     fn encode(&mut self, frame: &Frame) {
         frame.encode_head(self.lane, self.sequence, &mut self.scratch);
         self.sequence += 1;

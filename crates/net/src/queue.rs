@@ -21,6 +21,9 @@ pub(crate) struct SendQueue {
 #[derive(Debug, Default)]
 struct State {
     frames: VecDeque<Frame>,
+    /// Their total cost and length, in bytes.
+    cost: usize,
+    len: usize,
     /// Waker of the lane's task while it sleeps without anything to send.
     idle: Option<Waker>,
     /// Set when the queue is closed: no more frames are accepted, and a goodbye follows the last one.
@@ -61,6 +64,7 @@ impl SendQueue {
     }
 
     /// Queues `frame` if there is space now.
+    #[inline]
     pub(crate) fn try_push(&self, frame: Frame) -> Result<(), TrySendError> {
         match self.room.try_acquire_many(self.cost(&frame) as u32) {
             Ok(permits) => {
@@ -73,12 +77,15 @@ impl SendQueue {
         }
     }
 
+    #[inline(always)]
     fn push_now(&self, frame: Frame) -> Result<(), SendError> {
         let waker = {
             let mut state = self.state.lock();
             if state.goodbye.is_some() {
                 return Err(SendError::Closed);
             }
+            state.cost += self.cost(&frame);
+            state.len += frame.wire_len();
             state.frames.push_back(frame);
             state.idle.take()
         };
@@ -90,18 +97,22 @@ impl SendQueue {
 
     /// Moves frames of up to `batch_len` bytes to `batch`, but at least one if the queue is not empty. If it
     /// is empty, registers the task to be woken.
-    pub(crate) fn take(&self, cx: &Context<'_>, batch: &mut Vec<Frame>, batch_len: usize) -> Taken {
+    pub(crate) fn take(&self, cx: &Context<'_>, batch: &mut VecDeque<Frame>, batch_len: usize) -> Taken {
         let mut state = self.state.lock();
         let (mut cost, mut len) = (0, 0);
-        while let Some(frame) = state.frames.front() {
-            len += frame.wire_len();
-            if len > batch_len && cost > 0 {
-                break;
-            }
-            cost += self.cost(frame);
-            batch.extend(state.frames.pop_front());
+        if state.len <= batch_len && state.cost > 0 {
+            (cost, len) = (state.cost, state.len);
+            batch.append(&mut state.frames);
+        }
+        while let Some(frame) =
+            state.frames.pop_front_if(|frame| cost == 0 || len + frame.wire_len() <= batch_len)
+        {
+            (cost, len) = (cost + self.cost(&frame), len + frame.wire_len());
+            batch.push_back(frame);
         }
         if cost > 0 {
+            state.cost -= cost;
+            state.len -= len;
             // The task checks the queue again after writing this batch, so new frames need no wake-up.
             state.idle = None;
             return Taken::Frames { cost };
@@ -144,7 +155,8 @@ impl SendQueue {
     /// Closes the queue and drops its frames.
     pub(crate) fn abandon(&self) {
         self.end(GoodbyeReason::Done);
-        self.state.lock().frames.clear();
+        let mut state = self.state.lock();
+        (state.frames, state.cost, state.len) = Default::default();
     }
 }
 
@@ -179,7 +191,7 @@ mod tests {
         assert!(matches!(queue.try_push(frame(0)), Err(TrySendError::Full(_))));
         let waker = Arc::new(Wakes::default()).into();
         let cx = Context::from_waker(&waker);
-        let mut batch = Vec::new();
+        let mut batch = VecDeque::new();
         let Taken::Frames { cost } = queue.take(&cx, &mut batch, 1 << 20) else { panic!("frames wait") };
         assert_eq!((batch.len(), cost), (8, 8 * SEND_COST_MIN));
         assert!(queue.try_push(frame(0)).is_err(), "room comes back when the frames are out");
@@ -194,7 +206,7 @@ mod tests {
         let wakes = Arc::new(Wakes::default());
         let waker = wakes.clone().into();
         let cx = Context::from_waker(&waker);
-        let mut batch = Vec::new();
+        let mut batch = VecDeque::new();
         assert_eq!(queue.take(&cx, &mut batch, 1000), Taken::Idle);
         for _ in 0..5 {
             queue.try_push(frame(0)).unwrap();
@@ -212,7 +224,7 @@ mod tests {
         let wakes = Arc::new(Wakes::default());
         let waker = wakes.clone().into();
         let cx = Context::from_waker(&waker);
-        let mut batch = Vec::new();
+        let mut batch = VecDeque::new();
         assert_eq!(queue.take(&cx, &mut batch, 1000), Taken::Idle);
         queue.stay_awake();
         queue.try_push(frame(0)).unwrap();
@@ -231,7 +243,7 @@ mod tests {
         }
         let waker = Arc::new(Wakes::default()).into();
         let cx = Context::from_waker(&waker);
-        let mut batch = Vec::new();
+        let mut batch = VecDeque::new();
         queue.take(&cx, &mut batch, 1000);
         assert_eq!(batch.len(), 1, "larger than the bound, alone");
         queue.take(&cx, &mut batch, 1000);
@@ -253,7 +265,7 @@ mod tests {
         assert_eq!(wakes.0.load(SeqCst), 1);
         assert!(matches!(waiting.as_mut().poll(&mut cx), Poll::Ready(Err(SendError::Closed))));
         assert!(matches!(queue.try_push(frame(0)), Err(TrySendError::Never(SendError::Closed))));
-        let mut batch = Vec::new();
+        let mut batch = VecDeque::new();
         assert!(matches!(queue.take(&cx, &mut batch, 1 << 20), Taken::Frames { .. }));
         assert_eq!(batch.len(), 2);
         assert_eq!(queue.take(&cx, &mut batch, 1 << 20), Taken::Ended(GoodbyeReason::Shutdown));

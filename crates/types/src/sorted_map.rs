@@ -1,6 +1,6 @@
 //! A map for few keys that rarely change, such as groups and connections.
 
-use crate::{OsdId, PgId};
+use crate::{OsdId, PgId, PoolId};
 use std::fmt;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
@@ -14,6 +14,13 @@ pub trait Numbered: Ord + Copy {
 }
 
 impl Numbered for OsdId {
+    #[inline]
+    fn number(self) -> usize {
+        self.0 as usize
+    }
+}
+
+impl Numbered for PoolId {
     #[inline]
     fn number(self) -> usize {
         self.0 as usize

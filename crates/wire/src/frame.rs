@@ -137,7 +137,7 @@ impl Frame {
     }
 
     /// Like [`Frame::new`], and faster for a usual message.
-    #[inline]
+    #[inline(always)]
     pub fn flat<M: Message + Flat>(message: &M, payload: Payload) -> Result<Self, FrameError> {
         match message::encode_flat(message) {
             Some(message) => Frame::checked(M::KIND, message, payload),
@@ -191,12 +191,16 @@ impl Frame {
     /// Like [`Frame::message`], and faster for a usual message.
     #[inline(always)]
     pub fn flat_message<M: Message + Flat>(&self) -> Result<M, MessageError> {
-        if self.kind == M::KIND
-            && let Some(message) = message::decode_flat(&self.message)
-        {
-            return Ok(message);
+        match self.usual_message() {
+            Some(message) => Ok(message),
+            None => self.message(),
         }
-        self.message()
+    }
+
+    /// The message, if it is of this kind and has a [flat](crate::flat) encoding.
+    #[inline(always)]
+    pub fn usual_message<M: Message + Flat>(&self) -> Option<M> {
+        if self.kind == M::KIND { message::decode_flat(&self.message) } else { None }
     }
 
     /// The encoded message, including its header.
@@ -355,7 +359,11 @@ impl Header {
             let bad = |source| FrameError::Payload { segment, source };
             let part = Segment::with_sum_bytes(phase, buf.split_to(len).freeze(), sums).map_err(bad)?;
             part.verify().map_err(bad)?;
-            payload.push(part);
+            if segments == 1 {
+                payload = part.into();
+            } else {
+                payload.push(part);
+            }
         }
         if left > 0 {
             return Err(misfit());
@@ -394,17 +402,22 @@ impl FrameDecoder {
 
     /// Returns the kind and length of the next frame once its header is at the front of `buf`. No memory has
     /// been reserved for the rest at this point.
-    #[inline]
+    #[inline(always)]
     pub fn head(&mut self, buf: &mut BytesMut) -> Result<Option<FrameHead>, FrameError> {
-        if self.header.is_none()
-            && let Some(bytes) = buf.first_chunk::<FRAME_HEADER_LEN>()
-        {
-            self.header = Some(Header::parse(bytes, self.lane, self.due)?);
-            buf.advance(FRAME_HEADER_LEN);
+        if self.header.is_none() {
+            self.take_header(buf)?;
         }
         Ok(self
             .header
             .map(|header| FrameHead { kind: header.kind, len: header.body_len + header.payload_len }))
+    }
+
+    fn take_header(&mut self, buf: &mut BytesMut) -> Result<(), FrameError> {
+        if let Some(bytes) = buf.first_chunk::<FRAME_HEADER_LEN>() {
+            self.header = Some(Header::parse(bytes, self.lane, self.due)?);
+            buf.advance(FRAME_HEADER_LEN);
+        }
+        Ok(())
     }
 
     /// Removes the next frame from the front of `buf`, or returns `None` if more bytes are needed.

@@ -2,20 +2,21 @@
 
 use super::{Load, Measured, Progress, Target, generate};
 use crate::Pool;
-use crate::image::{Image, ImageError};
+use crate::image::{Image, ImageError, Piece};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
 impl Target for Image<Pool> {
     type Error = ImageError;
+    type Data = Vec<Piece>;
 
     fn write(&self, offset: u64, data: Bytes) -> impl Future<Output = Result<(), ImageError>> {
         Image::write(self, offset, data)
     }
 
-    async fn read(&self, offset: u64, len: u64) -> Result<(), ImageError> {
-        Image::read(self, offset, len).await.map(drop)
+    fn read(&self, offset: u64, len: u64) -> impl Future<Output = Result<Vec<Piece>, ImageError>> {
+        Image::read(self, offset, len)
     }
 }
 

@@ -4,6 +4,8 @@ pub mod image;
 pub mod objects;
 
 use bytes::Bytes;
+use cairn_core::Steady;
+use cairn_net::clock::steady;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -149,10 +151,12 @@ impl Measured {
 /// What a load reads and writes.
 trait Target: Send + Sync + 'static {
     type Error: Send + 'static;
+    /// The result of a read.
+    type Data;
 
     fn write(&self, offset: u64, data: Bytes) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    fn read(&self, offset: u64, len: u64) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    fn read(&self, offset: u64, len: u64) -> impl Future<Output = Result<Self::Data, Self::Error>> + Send;
 }
 
 /// State that the workers share.
@@ -160,7 +164,7 @@ struct Job<T> {
     target: T,
     load: Load,
     data: Bytes,
-    until: Instant,
+    until: Steady,
     next: AtomicU64,
     progress: Arc<Progress>,
 }
@@ -169,7 +173,7 @@ struct Job<T> {
 async fn generate<T: Target>(target: T, load: Load, progress: Arc<Progress>) -> Result<Measured, T::Error> {
     let data = noise(load.seed, load.block_len as usize);
     let began = Instant::now();
-    let (until, next) = (began + load.duration, AtomicU64::new(0));
+    let (until, next) = (steady() + load.duration, AtomicU64::new(0));
     let job = Arc::new(Job { target, load, data, until, next, progress });
     let mut workers = JoinSet::new();
     for _ in 0..load.depth {
@@ -187,7 +191,7 @@ async fn work<T: Target>(job: Arc<Job<T>>) -> Result<Histogram<u64>, T::Error> {
     let mut latencies = histogram();
     let Load { work, block_len, span, seed, ops_max, .. } = job.load;
     // Each operation begins when the last one has ended.
-    let mut began = Instant::now();
+    let (mut began, blocks) = (steady(), span / block_len);
     while began < job.until && !job.progress.is_over.load(Relaxed) {
         let n = job.next.fetch_add(1, Relaxed);
         if n >= ops_max {
@@ -197,14 +201,14 @@ async fn work<T: Target>(job: Arc<Job<T>>) -> Result<Histogram<u64>, T::Error> {
             Work::Write | Work::Read => n,
             Work::RandomWrite | Work::RandomRead => scramble(seed.wrapping_add(n)),
         };
-        let offset = block % (span / block_len) * block_len;
+        let offset = block % blocks * block_len;
         if work.is_read() {
             job.target.read(offset, block_len).await?;
         } else {
             job.target.write(offset, job.data.clone()).await?;
         }
-        let ended = Instant::now();
-        let took_us = u64::try_from((ended - began).as_micros()).unwrap_or(u64::MAX).max(1);
+        let ended = steady();
+        let took_us = (ended.0 - began.0).max(1);
         began = ended;
         latencies.saturating_record(took_us);
         job.progress.recent.get().into_iter().for_each(|recent| recent.lock().saturating_record(took_us));

@@ -154,6 +154,7 @@ impl<I> Objects<I> {
 
 impl<I: ObjectIo> Target for Objects<I> {
     type Error = BenchError;
+    type Data = ();
 
     async fn write(&self, offset: u64, data: Bytes) -> Result<(), BenchError> {
         let (object, offset) = self.locate(offset);

@@ -1,7 +1,7 @@
 //! Checks of requests against the limits of the protocol, and of replies against their requests.
 
 use crate::io::InvalidOp;
-use cairn_wire::op::{OBJECT_NAME_LEN_MAX, OPS_MAX, Op, OpKind, OpOutput, OpReply};
+use cairn_wire::op::{OBJECT_NAME_LEN_MAX, OPS_MAX, Op, OpKind, OpOutput, OpReply, OpResult};
 use cairn_wire::{PAYLOAD_LEN_MAX, Payload};
 
 /// Checks whether a request may be sent. `name` is `None` for operations on a placement group.
@@ -25,6 +25,7 @@ pub fn check(name: Option<&str>, ops: &[Op], data: &Payload) -> Result<(), Inval
 }
 
 /// Number of bytes that count as in flight for a request: the data that it sends or requests.
+#[inline]
 pub fn cost_bytes(ops: &[Op], data: &Payload) -> usize {
     let read = |op: &Op| match op.kind {
         // Length 0 reads to the end. Assume the size of an image's object.
@@ -32,12 +33,21 @@ pub fn cost_bytes(ops: &[Op], data: &Payload) -> usize {
         OpKind::Read { len, .. } | OpKind::SparseRead { len, .. } => len.min(PAYLOAD_LEN_MAX as u64) as usize,
         _ => 0,
     };
-    data.len() + ops.iter().map(read).sum::<usize>()
+    data.len() + if let [only] = ops { read(only) } else { ops.iter().map(read).sum() }
 }
 
 /// Returns whether a reply has a result for each operation, and the payload segments that the results
 /// announce.
+#[inline(always)]
 pub(super) fn fits(ops: &[Op], reply: &OpReply, data: &Payload) -> bool {
+    match (ops, &reply.results[..], data.segments()) {
+        ([_], [OpResult { output: OpOutput::None, .. }], []) => true,
+        ([_], [OpResult { output: OpOutput::Data { len }, .. }], [only]) => *len == only.data().len() as u64,
+        _ => all_fit(ops, reply, data),
+    }
+}
+
+fn all_fit(ops: &[Op], reply: &OpReply, data: &Payload) -> bool {
     let lengths = reply.results.iter().flat_map(|result| {
         let (one, many) = match &result.output {
             OpOutput::Data { len } => (Some(*len).filter(|&len| len > 0), &[][..]),
@@ -55,7 +65,6 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use cairn_types::Epoch;
-    use cairn_wire::op::OpResult;
     use cairn_wire::{ErrorCode, RequestId};
 
     fn write(len: u64) -> Op {

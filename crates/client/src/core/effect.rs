@@ -13,6 +13,13 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnId(pub u64);
 
+impl cairn_types::Numbered for ConnId {
+    #[inline]
+    fn number(self) -> usize {
+        self.0 as usize
+    }
+}
+
 /// A request to execute. The caller has checked it with [`crate::core::check()`].
 #[derive(Debug)]
 pub struct Submit<C> {

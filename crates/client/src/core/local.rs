@@ -73,11 +73,14 @@ impl<C> Objecter<C> {
     }
 
     /// Sends the local reads that a new request concerns to the primary, so that it cannot overtake them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn recall_local_reads(&mut self, new: &Pending<C>) {
-        if new.route != Route::Ordered || self.local_reads == 0 {
-            return;
+        if new.route == Route::Ordered && self.local_reads > 0 {
+            self.recall_reads_of(new);
         }
+    }
+
+    fn recall_reads_of(&mut self, new: &Pending<C>) {
         let reads = self.ops.iter().filter(|(_, op)| op.is_local() && op.overlaps(new));
         let reads: Vec<u64> = reads.map(|(tid, _)| *tid).collect();
         reads.into_iter().for_each(|tid| self.read_from_primary(tid));

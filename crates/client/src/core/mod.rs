@@ -38,7 +38,7 @@ use backoff::Backoffs;
 use cairn_core::RingMap;
 use cairn_core::Steady;
 use cairn_types::{
-    EntityName, Epoch, HostName, KeyHash, OsdId, OsdMap, OsdMapIncremental, PoolId, SessionId,
+    EntityName, Epoch, HostName, KeyHash, OsdId, OsdMap, OsdMapIncremental, PoolId, SessionId, SortedMap,
 };
 use ops::{Owner, Pending, State};
 use sessions::Session;
@@ -85,7 +85,7 @@ pub struct Objecter<C> {
     local_reads: usize,
     ordered: usize,
     last_tid: u64,
-    sessions: BTreeMap<OsdId, Session>,
+    sessions: SortedMap<OsdId, Session>,
     /// Connections on which nothing has come yet. A reply on any other need not search for its session.
     silent: BTreeSet<ConnId>,
     last_conn: u64,
@@ -177,7 +177,7 @@ impl<C> Objecter<C> {
             local_reads: 0,
             ordered: 0,
             last_tid: 0,
-            sessions: BTreeMap::new(),
+            sessions: SortedMap::default(),
             silent: BTreeSet::new(),
             last_conn: 0,
             stalls: BTreeMap::new(),
@@ -291,7 +291,7 @@ impl<C> Objecter<C> {
         for (cookie, watch) in std::mem::take(&mut self.watches) {
             self.effects.push(watch.end(cookie, error.clone()));
         }
-        for (_, session) in std::mem::take(&mut self.sessions) {
+        for session in self.sessions.remove_if(|_, _| true) {
             self.effects.push(Effect::Disconnect(session.conn));
         }
     }

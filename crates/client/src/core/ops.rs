@@ -5,7 +5,7 @@ use super::limits::{BUSY_DELAY_MAX, BUSY_DELAY_MIN, SNAPS_AT_FIRST};
 use super::target::{Maps, Target};
 use super::{ConnId, Effect, Ended, Objecter, Stall, StallKey, Submit, earlier};
 use crate::io::{InvalidOp, OpAnswer, OpError};
-use cairn_core::Steady;
+use cairn_core::{Now, Steady};
 use cairn_types::{Epoch, ObjectId, PgId};
 use cairn_wire::op::{Op, OpFlags, OpReply, OpRequest, SnapContext};
 use cairn_wire::{ErrorCode, Frame, Payload, RequestId};
@@ -84,6 +84,12 @@ impl<C> Pending<C> {
         self.request.flags.contains(OpFlags::REPLICA_READ)
     }
 
+    /// Replies to earlier transmissions do not count. Their sender may no longer have been the primary.
+    #[inline(always)]
+    fn awaits(&self, conn: ConnId, reply: &OpReply) -> bool {
+        self.request.request == reply.request && self.state == State::Sent(conn)
+    }
+
     pub(super) fn describe(&self) -> String {
         let OpRequest { request, epoch, pg, .. } = &self.request;
         let to = self.target.as_ref().and_then(|target| target.primary).map(|(osd, _)| osd);
@@ -97,18 +103,46 @@ impl<C> Pending<C> {
 }
 
 impl<C> Objecter<C> {
+    /// As [`super::Event::Submit`]. The usual effect, a frame to send, is returned instead of appended.
     #[inline(always)]
-    pub(super) fn submit(&mut self, submit: Submit<C>) {
-        let Submit { object, snaps, ops, data, flags, timeout, done } = submit;
-        if let Some(error) = self.refusal() {
-            return self.effects.push(Effect::Done(done, Err(error)));
+    pub fn submit_now(
+        &mut self,
+        now: Now,
+        submit: Submit<C>,
+        effects: &mut Vec<Effect<C>>,
+    ) -> Option<(ConnId, Frame)> {
+        self.now = now;
+        let sent = self.accept(submit);
+        if self.effects.is_empty() {
+            return sent;
         }
-        self.start(object, snaps, ops, data, flags, timeout, Owner::Caller(done));
+        self.push_frame(sent);
+        effects.append(&mut self.effects);
+        None
+    }
+
+    pub(super) fn submit(&mut self, submit: Submit<C>) {
+        let sent = self.accept(submit);
+        self.push_frame(sent);
+    }
+
+    #[inline(always)]
+    fn accept(&mut self, submit: Submit<C>) -> Option<(ConnId, Frame)> {
+        let Submit { object, snaps, ops, data, flags, timeout, done } = submit;
+        if let Some(why) = self.ended {
+            self.effects.push(Effect::Done(done, Err(self.end_error(why))));
+            return None;
+        }
+        let (tid, op) = self.new_request(object, snaps, ops, data, flags, timeout, Owner::Caller(done));
+        self.send_and_keep(tid, op)
+    }
+
+    fn push_frame(&mut self, sent: Option<(ConnId, Frame)>) {
+        self.effects.extend(sent.map(|(conn, frame)| Effect::Send(conn, frame)));
     }
 
     /// Accepts a request and returns its tid. It may already be answered when this returns.
     #[allow(clippy::too_many_arguments, reason = "the fields of a request")]
-    #[inline(always)]
     pub(super) fn start(
         &mut self,
         object: ObjectId,
@@ -119,6 +153,24 @@ impl<C> Objecter<C> {
         timeout: Option<Duration>,
         owner: Owner<C>,
     ) -> u64 {
+        let (tid, op) = self.new_request(object, snaps, ops, data, flags, timeout, owner);
+        let sent = self.send_and_keep(tid, op);
+        self.push_frame(sent);
+        tid
+    }
+
+    #[allow(clippy::too_many_arguments, reason = "the fields of a request")]
+    #[inline(always)]
+    fn new_request(
+        &mut self,
+        object: ObjectId,
+        snaps: Option<Arc<SnapContext>>,
+        ops: Vec<Op>,
+        data: Payload,
+        flags: OpFlags,
+        timeout: Option<Duration>,
+        owner: Owner<C>,
+    ) -> (u64, Box<Pending<C>>) {
         self.last_tid += 1;
         let tid = self.last_tid;
         let deadline = timeout.map(|timeout| self.now.steady + timeout);
@@ -150,60 +202,75 @@ impl<C> Objecter<C> {
             owner,
         });
         self.recall_local_reads(&op);
-        self.send_and_keep(tid, op);
-        tid
+        (tid, op)
     }
 
     /// Sends a request according to the current map, or leaves it waiting for whatever is missing.
     pub(super) fn send(&mut self, tid: u64) {
         if let Some(op) = self.take(tid) {
-            self.send_and_keep(tid, op);
+            let sent = self.send_and_keep(tid, op);
+            self.push_frame(sent);
         }
     }
 
-    /// The same for a request that is not in `ops`.
-    fn send_and_keep(&mut self, tid: u64, mut op: Box<Pending<C>>) {
+    /// The same for a request that is not in `ops`. The caller sends the frame.
+    fn send_and_keep(&mut self, tid: u64, mut op: Box<Pending<C>>) -> Option<(ConnId, Frame)> {
+        let mut conn = None;
         if let Some(maps) = &mut self.maps {
             let ((pool, hash), epoch) = (op.stall_key(), maps.epoch());
             let Some(target) = maps.target(pool, hash) else {
-                return self.report(tid, op, Err(OpError::NoPool { pool }));
+                self.report(tid, op, Err(OpError::NoPool { pool }));
+                return None;
             };
-            let sent = self.send_to(&mut op, &target, epoch);
+            conn = self.prepare(&mut op, &target, epoch);
             op.target = Some(target);
-            if let Err(why) = sent {
-                let object = op.object_name();
-                return self.report(tid, op, Err(OpError::Invalid { object, why }));
-            }
         }
+        let Some(conn) = conn else {
+            self.keep(tid, op);
+            return None;
+        };
+        let Ok(frame) = Frame::flat(&op.request, op.data.clone()) else {
+            let object = op.object_name();
+            self.report(tid, op, Err(OpError::Invalid { object, why: InvalidOp::MessageLen }));
+            return None;
+        };
+        self.keep(tid, op);
+        Some((conn, frame))
+    }
+
+    #[inline(always)]
+    fn keep(&mut self, tid: u64, op: Box<Pending<C>>) {
         self.local_reads += usize::from(op.is_local());
         self.ordered += usize::from(op.route == Route::Ordered);
         self.ops.insert(tid, op);
     }
 
+    /// Returns the connection on which a request is to be sent now, and fills in what depends on that.
     #[inline(always)]
-    fn send_to(&mut self, op: &mut Pending<C>, target: &Target, epoch: Epoch) -> Result<(), InvalidOp> {
+    fn prepare(&mut self, op: &mut Pending<C>, target: &Target, epoch: Epoch) -> Option<ConnId> {
         op.request.flags.0 &= !OpFlags::REPLICA_READ.0;
         if self.stalls.contains_key(&op.stall_key()) || self.backoffs.holds(target.pg, &op.request.object) {
             op.state = State::Stalled;
-            return Ok(());
+            return None;
         }
         op.state = State::Unsent;
-        let Some((osd, addr)) = &target.primary else { return Ok(()) };
+        let (osd, addr) = target.primary.as_ref()?;
         let local = self.local_session(op, target);
-        let Some(conn) = local.or_else(|| self.session(*osd, *addr)) else { return Ok(()) };
+        let conn = if let Some(conn) = local { conn } else { self.session(*osd, *addr)? };
         let now = self.now.steady;
         op.request.flags.0 |= local.map_or(0, |_| OpFlags::REPLICA_READ.0);
         op.request.epoch = epoch;
         op.request.pg = target.pg;
-        op.request.answered_below = self.answered_below(target, op.request.request.tid);
+        // Only the log keeps it, and a read leaves nothing there.
+        if op.route == Route::Ordered {
+            op.request.answered_below = self.answered_below(target, op.request.request.tid);
+        }
         // A resend has an age of at least 1 ms, because 0 means the first transmission.
         op.request.age_ms = op.sent_at.map_or(0, |sent| now.since(sent).as_millis().max(1) as u64);
         op.is_resent = op.sent_at.is_some();
         op.sent_at.get_or_insert(now);
-        let frame = Frame::flat(&op.request, op.data.clone()).map_err(|_| InvalidOp::MessageLen)?;
         op.state = State::Sent(conn);
-        self.effects.push(Effect::Send(conn, frame));
-        Ok(())
+        Some(conn)
     }
 
     /// Returns the lowest of `tid` and the tids of the unanswered requests to the group. OSDs forget all answers below
@@ -249,22 +316,44 @@ impl<C> Objecter<C> {
         }
     }
 
-    /// Returns whether the reply may have set a timer.
+    /// As [`super::Event::Reply`] for the usual one, which needs no time: ends a caller's request that has succeeded, and
+    /// returns its token. Any other reply is left to the event.
     #[inline(always)]
+    pub fn take_success(&mut self, conn: ConnId, reply: &OpReply, data: &Payload) -> Option<C> {
+        if !self.silent.is_empty() || !self.renumbered.is_empty() || reply.code != ErrorCode::OK {
+            return None;
+        }
+        let op = self.ops.remove_if(
+            &reply.request.tid,
+            #[inline(always)]
+            |op| {
+                op.awaits(conn, reply)
+                    && matches!(op.owner, Owner::Caller(_))
+                    && fits(&op.request.ops, reply, data)
+            },
+        )?;
+        self.uncount(&op);
+        if self.ops.is_empty() {
+            self.deadline_due = None;
+        }
+        if let Owner::Caller(done) = op.owner { Some(done) } else { None }
+    }
+
+    /// Returns whether the reply may have set a timer.
     pub(super) fn reply(&mut self, conn: ConnId, reply: OpReply, data: Payload) -> bool {
+        if let Some(done) = self.take_success(conn, &reply, &data) {
+            self.effects.push(Effect::Done(done, Ok(OpAnswer::of(reply, data))));
+            return false;
+        }
         self.received(conn);
         let tid = self.renumbered.get(&reply.request.tid).copied().unwrap_or(reply.request.tid);
-        // Ignore replies to earlier transmissions. Their sender may no longer have been the primary.
-        let is_awaited =
-            |op: &Pending<C>| op.request.request == reply.request && op.state == State::Sent(conn);
-        let Some(op) = self.ops.get(&tid).filter(|op| is_awaited(op)) else { return false };
+        let Some(op) = self.ops.get(&tid).filter(|op| op.awaits(conn, &reply)) else { return false };
         if reply.code != ErrorCode::OK || !fits(&op.request.ops, &reply, &data) {
             self.failed(tid, reply);
             return true;
         }
         let is_of_watch = !matches!(op.owner, Owner::Caller(_));
-        let OpReply { epoch, user_version, results, .. } = reply;
-        self.finish(tid, Ok(OpAnswer { epoch, user_version, results: results.into_vec(), data }));
+        self.finish(tid, Ok(OpAnswer::of(reply, data)));
         is_of_watch
     }
 
@@ -366,15 +455,16 @@ impl<C> Objecter<C> {
         }
     }
 
-    #[inline(always)]
     fn take(&mut self, tid: u64) -> Option<Box<Pending<C>>> {
-        let op = self.ops.remove(&tid)?;
-        self.local_reads -= usize::from(op.is_local());
-        self.ordered -= usize::from(op.route == Route::Ordered);
-        Some(op)
+        self.ops.remove(&tid).inspect(|op| self.uncount(op))
     }
 
     #[inline(always)]
+    fn uncount(&mut self, op: &Pending<C>) {
+        self.local_reads -= usize::from(op.is_local());
+        self.ordered -= usize::from(op.route == Route::Ordered);
+    }
+
     fn finish(&mut self, tid: u64, result: Result<OpAnswer, OpError>) {
         if let Some(op) = self.take(tid) {
             self.report(tid, op, result);
@@ -382,7 +472,6 @@ impl<C> Objecter<C> {
     }
 
     /// Ends a request that is not in `ops`.
-    #[inline]
     #[allow(clippy::boxed_local, reason = "the whole request would be copied")]
     fn report(&mut self, tid: u64, op: Box<Pending<C>>, result: Result<OpAnswer, OpError>) {
         self.renumbered.remove(&op.request.request.tid);

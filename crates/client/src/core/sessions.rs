@@ -48,17 +48,23 @@ impl Session {
 
 impl<C> Objecter<C> {
     /// Returns the connection to an OSD if it is open. Starts connecting if there is none.
+    #[inline(always)]
     pub(super) fn session(&mut self, osd: OsdId, addr: EntityAddr) -> Option<ConnId> {
         match self.sessions.get(&osd) {
             Some(session) if session.addr == addr => session.is_open().then_some(session.conn),
             _ => {
-                if let Some(old) = self.sessions.remove(&osd) {
-                    self.effects.push(Effect::Disconnect(old.conn));
-                }
-                self.connect(osd, addr, RECONNECT_DELAY_MIN);
+                self.begin_session(osd, addr);
                 None
             }
         }
+    }
+
+    #[cold]
+    fn begin_session(&mut self, osd: OsdId, addr: EntityAddr) {
+        if let Some(old) = self.sessions.remove(&osd) {
+            self.effects.push(Effect::Disconnect(old.conn));
+        }
+        self.connect(osd, addr, RECONNECT_DELAY_MIN);
     }
 
     fn connect(&mut self, osd: OsdId, addr: EntityAddr, delay: Duration) {
@@ -74,7 +80,7 @@ impl<C> Objecter<C> {
         found.map(|(&osd, session)| (osd, session))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn received(&mut self, conn: ConnId) {
         if !self.silent.is_empty()
             && self.silent.remove(&conn)
@@ -140,16 +146,9 @@ impl<C> Objecter<C> {
         let is_there = |osd: &OsdId, session: &Session| {
             map.osds.get(osd).is_some_and(|info| info.up && info.public == Some(session.addr))
         };
-        let effects = &mut self.effects;
-        let mut gone = Vec::new();
-        self.sessions.retain(|osd, session| {
-            let keep = is_there(osd, session);
-            if !keep {
-                gone.push(session.conn);
-                effects.push(Effect::Disconnect(session.conn));
-            }
-            keep
-        });
+        let gone = self.sessions.remove_if(|osd, session| !is_there(osd, session));
+        let gone = Vec::from_iter(gone.iter().map(|session| session.conn));
+        self.effects.extend(gone.iter().map(|conn| Effect::Disconnect(*conn)));
         let lost = |state: State| matches!(state, State::Sent(conn) if gone.contains(&conn));
         for op in self.ops.values_mut().filter(|op| lost(op.state)) {
             op.state = State::Unsent;

@@ -4,9 +4,8 @@ use cairn_crush::placement::{self, Osds, Overrides, PgMapping, Placement};
 use cairn_crush::{Placer, Scratch, binary};
 use cairn_types::{
     CrushBlob, EntityAddr, Epoch, MapFault, OsdFlag, OsdId, OsdMap, OsdMapIncremental, PgId, PgPlacement,
-    PoolId,
+    PoolId, SortedMap,
 };
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The OSD that serves a group, in one interval.
@@ -61,14 +60,19 @@ pub enum MapError {
     },
 }
 
+struct PlacedPool {
+    pool: placement::Pool,
+    /// Those that were computed, by seed.
+    targets: Vec<Option<Arc<Target>>>,
+}
+
 /// An OSD map, prepared for computing placements.
 pub(super) struct Maps {
     map: Arc<OsdMap>,
     placer: Placer,
     osds: Osds,
     overrides: Overrides,
-    pools: BTreeMap<PoolId, placement::Pool>,
-    targets: BTreeMap<PgId, Arc<Target>>,
+    pools: SortedMap<PoolId, PlacedPool>,
     scratch: Scratch,
     mapping: PgMapping,
 }
@@ -81,8 +85,7 @@ impl Maps {
             placer,
             osds: Osds::default(),
             overrides: Overrides::default(),
-            pools: BTreeMap::new(),
-            targets: BTreeMap::new(),
+            pools: SortedMap::default(),
             scratch: Scratch::new(),
             mapping: PgMapping::default(),
         };
@@ -111,26 +114,30 @@ impl Maps {
 
     fn prepare(&mut self) {
         let map = &self.map;
-        self.targets.clear();
         self.osds = Osds::from(&**map);
         self.overrides = Overrides::from(&**map);
-        let pool = |(&id, pool): (&PoolId, &cairn_types::Pool)| {
-            // A map that passes its own check never has 0 groups, but placement divides by both numbers.
-            (pool.pg_num > 0 && pool.pgp_num > 0).then(|| (id, placement::Pool::of_map(id, pool)))
-        };
-        self.pools = map.pools.iter().filter_map(pool).collect();
+        self.pools = SortedMap::default();
+        // A map that passes its own check never has 0 groups, but placement divides by both numbers.
+        for (&id, pool) in map.pools.iter().filter(|(_, pool)| pool.pg_num > 0 && pool.pgp_num > 0) {
+            self.pools
+                .insert(id, PlacedPool { pool: placement::Pool::of_map(id, pool), targets: Vec::new() });
+        }
     }
 
     /// Returns the target for objects with this hash, or `None` if the pool does not exist.
-    #[inline]
+    #[inline(always)]
     pub(super) fn target(&mut self, pool: PoolId, hash: u32) -> Option<Arc<Target>> {
-        let pg = self.pools.get(&pool)?.pg_of_hash(hash);
-        self.targets.get(&pg).cloned().or_else(|| self.place(pg))
+        let placed = self.pools.get(&pool)?;
+        let pg = placed.pool.pg_of_hash(hash);
+        match placed.targets.get(pg.seed as usize) {
+            Some(Some(target)) => Some(Arc::clone(target)),
+            _ => self.place(pg),
+        }
     }
 
     #[inline(never)]
     fn place(&mut self, pg: PgId) -> Option<Arc<Target>> {
-        let (pool, placed) = (pg.pool, self.pools.get(&pg.pool)?);
+        let (pool, PlacedPool { pool: placed, targets }) = (pg.pool, self.pools.get_mut(&pg.pool)?);
         let info = self.map.pools.get(&pool)?;
         let placement = Placement { placer: &self.placer, osds: &self.osds, overrides: &self.overrides };
         placement.map(placed, pg.seed, &mut self.scratch, &mut self.mapping);
@@ -153,7 +160,8 @@ impl Maps {
             split_bits: pg.split_bits(info.first_pg_num, info.pg_num),
         };
         let target = Arc::new(Target { pg, primary, placement });
-        self.targets.insert(pg, target.clone());
+        targets.resize(placed.pg_num as usize, None);
+        targets[pg.seed as usize] = Some(target.clone());
         Some(target)
     }
 }

@@ -3,11 +3,11 @@
 use super::{Input, Shared};
 use crate::core::{ConnId, Event};
 use cairn_net::{CloseReason, ConnectError, Connection, Endpoint, Expect, Handler, Receive, TrySendError};
-use cairn_types::{EntityAddr, EntityKind, EntityName, OsdId};
+use cairn_types::{EntityAddr, EntityKind, EntityName, OsdId, SortedMap};
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::op::{Backoff, OpReply, WatchEvent};
 use cairn_wire::{Frame, GoodbyeReason, Lane, LaneSet, Message};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::runtime::Handle;
@@ -30,7 +30,7 @@ pub(super) struct Connections {
     shared: Arc<Shared>,
     /// Runtime of the client. Its callers may be on others, which may end earlier.
     runtime: Handle,
-    conns: BTreeMap<ConnId, Conn>,
+    conns: SortedMap<ConnId, Conn>,
 }
 
 /// Receives the frames of one connection, on the task that reads it.
@@ -45,10 +45,24 @@ impl Handler for FromOsd {
     }
 
     fn on_frame(&self, connection: &Connection, _lane: Lane, frame: Frame) {
+        match frame.usual_message() {
+            Some(reply) => self.shared.reply(self.conn, reply, frame.into_payload()),
+            None => self.on_other_frame(connection, frame),
+        }
+    }
+
+    fn on_closed(&self, _connection: &Connection, _reason: &CloseReason) {
+        self.shared.push(Input::Event(Event::Closed(self.conn)));
+    }
+}
+
+impl FromOsd {
+    #[inline(never)]
+    fn on_other_frame(&self, connection: &Connection, frame: Frame) {
         let conn = self.conn;
         let kind = frame.kind();
         let event = if kind == OpReply::KIND {
-            frame.flat_message().map(|reply| Event::Reply { conn, reply, data: frame.into_payload() })
+            frame.message().map(|reply| Event::Reply { conn, reply, data: frame.into_payload() })
         } else if kind == WatchEvent::KIND {
             frame.message().map(|event| Event::WatchEvent { conn, event })
         } else if kind == Backoff::KIND {
@@ -58,7 +72,7 @@ impl Handler for FromOsd {
             return;
         };
         match event {
-            Ok(reply @ Event::Reply { .. }) => self.shared.hand_in(reply),
+            Ok(Event::Reply { conn, reply, data }) => self.shared.reply(conn, reply, data),
             Ok(event) => self.shared.push(Input::Event(event)),
             Err(error) => {
                 tracing::warn!(peer = %connection.peer().name, %error, "invalid reply; closing the connection");
@@ -66,15 +80,11 @@ impl Handler for FromOsd {
             }
         }
     }
-
-    fn on_closed(&self, _connection: &Connection, _reason: &CloseReason) {
-        self.shared.push(Input::Event(Event::Closed(self.conn)));
-    }
 }
 
 impl Connections {
     pub(super) fn new(endpoint: Arc<Endpoint>, shared: Arc<Shared>) -> Self {
-        Connections { endpoint, shared, runtime: Handle::current(), conns: BTreeMap::new() }
+        Connections { endpoint, shared, runtime: Handle::current(), conns: SortedMap::default() }
     }
 
     pub(super) fn connect(&mut self, conn: ConnId, osd: OsdId, addr: EntityAddr) {
@@ -126,6 +136,7 @@ impl Connections {
         }
     }
 
+    #[inline(always)]
     pub(super) fn send(&mut self, conn: ConnId, frame: Frame) {
         let Some(Conn::Open { connection, overflow }) = self.conns.get_mut(&conn) else { return };
         if !overflow.is_empty() {

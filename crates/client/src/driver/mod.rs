@@ -5,6 +5,8 @@
 //! waits for another task. Everything else goes to an inbox, and so do these two while the core is busy or others
 //! wait there. Pushing into an empty inbox wakes a task, which then takes everything that waits.
 
+mod answer;
+mod budget;
 mod connections;
 mod task;
 #[cfg(test)]
@@ -12,27 +14,22 @@ mod tests;
 
 pub(crate) use task::start;
 
+use self::answer::{Answer, Awaited};
 use crate::core::limits::{BYTES_IN_FLIGHT_MAX, INBOX_MAX, OPS_IN_FLIGHT_MAX};
 use crate::core::{ConnId, Event, Submit, cost_bytes};
 use crate::io::{OpAnswer, OpError, WatchHandler};
 use cairn_net::Connection;
 use cairn_types::{ObjectId, OsdMap};
 use cairn_wire::Payload;
-use cairn_wire::op::{Op, OpFlags, SnapContext};
-use parking_lot::Mutex;
+use cairn_wire::op::{Op, OpFlags, OpReply, SnapContext};
+use parking_lot::{Mutex, MutexGuard};
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use task::Driver;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
-
-/// Channel for the reply to a caller, with its share of the limits on requests in flight.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    to: oneshot::Sender<Result<OpAnswer, OpError>>,
-    _share: Option<OwnedSemaphorePermit>,
-}
+use tokio::sync::{Notify, oneshot, watch};
 
 /// An input for the task.
 pub(crate) enum Input {
@@ -67,9 +64,9 @@ pub(crate) struct Shared {
     /// `None` when the client has ended. Inputs leave the inbox only under this lock, which keeps them in order.
     driver: Mutex<Option<Box<Driver>>>,
     inbox: Mutex<Inbox>,
+    /// Number of its inputs, to be read without its lock.
+    inbox_len: AtomicUsize,
     wake: Notify,
-    /// One permit for each byte that may be in flight.
-    budget: Arc<Semaphore>,
     last_cookie: AtomicU64,
     map: watch::Sender<Option<Arc<OsdMap>>>,
     /// Reason for which the client rejects all further requests.
@@ -82,7 +79,7 @@ impl Shared {
             driver: Mutex::new(None),
             inbox: Mutex::new(Inbox::default()),
             wake: Notify::new(),
-            budget: Arc::new(Semaphore::new(BYTES_IN_FLIGHT_MAX)),
+            inbox_len: AtomicUsize::new(0),
             last_cookie: AtomicU64::new(0),
             map: watch::Sender::new(None),
             ended: watch::Sender::new(None),
@@ -97,6 +94,7 @@ impl Shared {
             return;
         }
         inbox.inputs.push(input);
+        self.inbox_len.store(inbox.inputs.len(), Relaxed);
         let was_empty = inbox.inputs.len() == 1;
         drop(inbox);
         if was_empty {
@@ -104,19 +102,44 @@ impl Shared {
         }
     }
 
-    /// Hands an event to the core at once if no other input is before it, or else passes it to the task. The caller
-    /// must hold no lock that the handler of a watch takes.
-    fn hand_in(&self, event: Event<Answer>) {
-        let input = Input::Event(event);
-        match self.driver.try_lock().filter(|_| self.inbox.lock().inputs.is_empty()) {
-            Some(mut driver) => Driver::run(&mut driver, std::iter::once(input)),
-            None => self.push(input),
+    /// The driver, if it is free and no input waits. The caller must hold no lock that the handler of a watch takes.
+    #[inline(always)]
+    fn idle_driver(&self) -> Option<MutexGuard<'_, Option<Box<Driver>>>> {
+        self.driver.try_lock().filter(|_| self.inbox_len.load(Relaxed) == 0)
+    }
+
+    fn submit(&self, submit: Submit<Answer>) {
+        match self.idle_driver() {
+            Some(mut driver) => Driver::run(
+                &mut driver,
+                #[inline(always)]
+                |driver| driver.submit(submit),
+            ),
+            None => self.push(Input::Event(Event::Submit(submit))),
+        }
+    }
+
+    #[inline(always)]
+    fn reply(&self, conn: ConnId, reply: OpReply, data: Payload) {
+        match self.idle_driver() {
+            Some(mut driver) => Driver::run(
+                &mut driver,
+                #[inline(always)]
+                |driver| driver.reply(conn, reply, data),
+            ),
+            None => self.push(Input::Event(Event::Reply { conn, reply, data })),
         }
     }
 
     /// Returns whether a connection may deliver frames. If too many inputs wait here, frames wait in the
     /// connection.
+    #[inline]
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.inbox_len.load(Relaxed) < INBOX_MAX { Poll::Ready(()) } else { self.await_room(cx) }
+    }
+
+    #[cold]
+    fn await_room(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut inbox = self.inbox.lock();
         if inbox.closed || inbox.inputs.len() < INBOX_MAX {
             return Poll::Ready(());
@@ -129,6 +152,7 @@ impl Shared {
     fn take(&self, into: &mut Vec<Input>) {
         let mut inbox = self.inbox.lock();
         std::mem::swap(&mut inbox.inputs, into);
+        self.inbox_len.store(0, Relaxed);
         let waiting = std::mem::take(&mut inbox.waiting);
         drop(inbox);
         waiting.into_iter().for_each(Waker::wake);
@@ -156,9 +180,36 @@ impl Drop for Handle {
     }
 }
 
+/// A request, which is submitted when it is first polled.
+pub(crate) struct Request<'a> {
+    shared: &'a Shared,
+    unsent: Option<Submit<()>>,
+    awaited: Option<Awaited>,
+}
+
+impl Future for Request<'_> {
+    type Output = Result<OpAnswer, OpError>;
+
+    #[inline(always)]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Some(awaited) = &self.awaited {
+            return awaited.poll(cx);
+        }
+        let Submit { object, snaps, ops, data, flags, timeout, done: () } =
+            self.unsent.take().expect("it is new");
+        let cost =
+            cost_bytes(&ops, &data).clamp(BYTES_IN_FLIGHT_MAX / OPS_IN_FLIGHT_MAX, BYTES_IN_FLIGHT_MAX);
+        let (done, awaited) = Answer::new(cx.waker(), cost);
+        self.awaited = Some(awaited);
+        self.shared.submit(Submit { object, snaps, ops, data, flags, timeout, done });
+        Poll::Pending
+    }
+}
+
 impl Handle {
     /// Executes a request that has been checked against the limits.
-    pub(crate) async fn operate(
+    #[inline(always)]
+    pub(crate) fn operate(
         &self,
         object: ObjectId,
         snaps: Option<Arc<SnapContext>>,
@@ -166,22 +217,9 @@ impl Handle {
         data: Payload,
         flags: OpFlags,
         timeout: Option<Duration>,
-    ) -> Result<OpAnswer, OpError> {
-        let cost = cost_bytes(&ops, &data).clamp(BYTES_IN_FLIGHT_MAX / OPS_IN_FLIGHT_MAX, BYTES_IN_FLIGHT_MAX)
-            as u32;
-        // Waiting callers are served in order, which preserves the order of requests. No permit is free meanwhile.
-        let share = match self.shared.budget.clone().try_acquire_many_owned(cost) {
-            Ok(share) => share,
-            // Boxed, so that the future of each request stays small.
-            Err(_) => Box::pin(self.shared.budget.clone().acquire_many_owned(cost))
-                .await
-                .map_err(|_| OpError::Closed)?,
-        };
-        let (to, answered) = oneshot::channel();
-        let done = Answer { to, _share: Some(share) };
-        let submit = Submit { object, snaps, ops, data, flags, timeout, done };
-        self.shared.hand_in(Event::Submit(submit));
-        answered.await.unwrap_or(Err(OpError::Closed))
+    ) -> Request<'_> {
+        let unsent = Some(Submit { object, snaps, ops, data, flags, timeout, done: () });
+        Request { shared: &self.shared, unsent, awaited: None }
     }
 
     /// Registers a watch and returns its cookie.
@@ -198,9 +236,9 @@ impl Handle {
 
     /// Ends a watch.
     pub(crate) async fn unwatch(&self, cookie: u64) -> Result<(), OpError> {
-        let (to, answered) = oneshot::channel();
-        self.shared.push(Input::Unwatch { cookie, answer: Answer { to, _share: None } });
-        answered.await.unwrap_or(Err(OpError::Closed)).map(drop)
+        let (answer, awaited) = Answer::new(Waker::noop(), 0);
+        self.shared.push(Input::Unwatch { cookie, answer });
+        std::future::poll_fn(|cx| awaited.poll(cx)).await.map(drop)
     }
 
     /// Newest map.

@@ -1,16 +1,20 @@
 //! The core with its connections, and the task that looks after it.
 
+use super::budget::Budget;
 use super::connections::Connections;
 use super::{Answer, Handle, Input, Shared};
-use crate::core::{Effect, Event, Objecter};
-use crate::io::{Ack, OpError, WatchHandler};
+use crate::core::{ConnId, Effect, Event, Objecter, Submit};
+use crate::io::{Ack, OpAnswer, OpError, WatchHandler};
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::MapBatch;
 use cairn_net::Endpoint;
 use cairn_types::{Epoch, HostName};
+use cairn_wire::Payload;
+use cairn_wire::op::OpReply;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -32,6 +36,7 @@ pub(crate) fn start(
             .with_own_addresses(cairn_net::own_addresses())
             .with_certificate(endpoint.identity().name().clone(), endpoint.identity().key().hash),
         effects: Vec::new(),
+        budget: Budget::default(),
         connections: Connections::new(endpoint, shared.clone()),
         shared: shared.clone(),
         ask_maps,
@@ -56,6 +61,7 @@ pub(super) struct Driver {
     core: Objecter<Answer>,
     /// Empty between two events. It keeps its memory.
     effects: Vec<Effect<Answer>>,
+    budget: Budget,
     connections: Connections,
     shared: Arc<Shared>,
     ask_maps: AskMaps,
@@ -93,7 +99,8 @@ impl Task {
             let at = {
                 let mut driver = shared.driver.lock();
                 shared.take(&mut inputs);
-                Driver::run(&mut driver, inputs.drain(..));
+                let (now, inputs) = (cairn_net::clock::now(), inputs.drain(..));
+                Driver::run(&mut driver, |driver| inputs.for_each(|input| driver.take(now, input)));
                 let Some(driver) = driver.as_mut() else { return };
                 driver.armed = driver.core.next_wakeup();
                 driver.armed
@@ -120,21 +127,56 @@ impl Task {
 
 impl Driver {
     /// Handles inputs. The driver is dropped if the client stops, and if its core panics.
-    pub(super) fn run(slot: &mut Option<Box<Driver>>, inputs: impl Iterator<Item = Input>) {
+    #[inline(always)]
+    pub(super) fn run(slot: &mut Option<Box<Driver>>, work: impl FnOnce(&mut Driver)) {
         let Some(mut driver) = slot.take() else { return };
-        let now = cairn_net::clock::now();
-        inputs.for_each(|input| driver.take(now, input));
+        work(&mut driver);
+        if driver.budget.has_waiting() {
+            driver.submit_waiting();
+        }
         // A timer that is too early costs one tick. To move it with each operation would cost more.
         if let Some(at) = driver.core.next_wakeup().filter(|at| driver.armed.is_none_or(|armed| *at < armed))
         {
             driver.armed = Some(at);
             driver.shared.wake.notify_one();
         }
-        *slot = Some(driver).filter(|driver| !driver.stopped);
+        if !driver.stopped {
+            *slot = Some(driver);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn submit(&mut self, submit: Submit<Answer>) {
+        if !self.budget.admits(submit.done.cost) {
+            return self.budget.wait(submit);
+        }
+        match self.core.submit_now(cairn_net::clock::now(), submit, &mut self.effects) {
+            Some((conn, frame)) => self.connections.send(conn, frame),
+            None => self.carry_out(),
+        }
+    }
+
+    #[inline(never)]
+    fn submit_waiting(&mut self) {
+        while let Some(submit) = self.budget.next() {
+            self.handle(cairn_net::clock::now(), Event::Submit(submit));
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn reply(&mut self, conn: ConnId, reply: OpReply, data: Payload) {
+        let Some(mut answer) = self.core.take_success(conn, &reply, &data) else {
+            return self.handle(cairn_net::clock::now(), Event::Reply { conn, reply, data });
+        };
+        self.budget.give_back(answer.cost);
+        answer.give(Ok(OpAnswer::of(reply, data)));
     }
 
     fn take(&mut self, now: Now, input: Input) {
         let event = match input {
+            Input::Event(Event::Submit(submit)) if !self.budget.admits(submit.done.cost) => {
+                return self.budget.wait(submit);
+            }
             Input::Event(event) => {
                 match event {
                     Event::Closed(conn) => self.connections.closed(conn),
@@ -159,6 +201,11 @@ impl Driver {
                 Event::Unwatch { cookie, done: answer }
             }
         };
+        self.handle(now, event);
+    }
+
+    #[inline(never)]
+    fn handle(&mut self, now: Now, event: Event<Answer>) {
         self.core.handle(now, event, &mut self.effects);
         if let Some(error) = self.core.refusal() {
             self.shared.ended.send_if_modified(|ended| ended.replace(error.clone()) != Some(error));
@@ -166,15 +213,18 @@ impl Driver {
         self.carry_out();
     }
 
+    #[inline(never)]
     fn carry_out(&mut self) {
-        let Driver { core, effects, connections, shared, ask_maps, watches, .. } = self;
+        let Driver { core, effects, budget, connections, shared, ask_maps, watches, .. } = self;
         for effect in effects.drain(..) {
             match effect {
                 Effect::Connect { conn, osd, addr } => connections.connect(conn, osd, addr),
                 Effect::Disconnect(conn) => connections.disconnect(conn),
                 Effect::Send(conn, frame) => connections.send(conn, frame),
-                // The caller may have stopped waiting, which is fine.
-                Effect::Done(Answer { to, .. }, result) => drop(to.send(result)),
+                Effect::Done(mut answer, result) => {
+                    budget.give_back(answer.cost);
+                    answer.give(result);
+                }
                 Effect::Watching { cookie, result } => watching(watches, shared, cookie, result),
                 Effect::Notified { id, notice } => {
                     let Some(watcher) = watches.get(&id.cookie) else { continue };
@@ -219,7 +269,6 @@ fn watching(watches: &mut BTreeMap<u64, Watcher>, shared: &Shared, cookie: u64, 
         watches.remove(&cookie);
     } else if !told {
         // The caller has stopped waiting, so nobody would ever end the watch.
-        let (to, _) = oneshot::channel();
-        shared.push(Input::Unwatch { cookie, answer: Answer { to, _share: None } });
+        shared.push(Input::Unwatch { cookie, answer: Answer::new(Waker::noop(), 0).0 });
     }
 }

@@ -12,7 +12,7 @@ use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::NONE;
 use cairn_wire::{ErrorCode, Payload};
 use futures_util::future::join;
-use futures_util::stream::{self, Stream, StreamExt};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +24,16 @@ pub enum Edit {
     Write(Bytes, OpFlags),
     /// Sets it to zeros and frees its space.
     Discard,
+}
+
+/// The first step of a read.
+pub enum Look {
+    /// The object is known to have nothing there.
+    Parent,
+    /// It may have gaps there.
+    Gaps,
+    /// It was asked for the data.
+    Own(Result<OpAnswer, OpError>),
 }
 
 /// A future that may read the parent of an image, which may have a parent itself.
@@ -134,73 +144,141 @@ impl<I: ObjectIo> Inner<I> {
     {
         loop {
             let before = self.parent_changes.load(Ordering::Acquire);
-            let read = read().await;
-            if let Err(error) = &read {
-                self.has_left_parent(error).await?;
-            }
-            if self.parent_changes.load(Ordering::Acquire) == before {
+            if let Some(read) = self.if_same_parent(before, read().await).await {
                 return read;
             }
         }
     }
 
-    pub fn read_extent(
+    /// The result of a read, unless the parent has changed since it had changed so often.
+    async fn if_same_parent<T>(
+        &self,
+        changes: u64,
+        read: Result<T, ImageError>,
+    ) -> Option<Result<T, ImageError>> {
+        if let Err(error) = &read
+            && let Err(error) = self.has_left_parent(error).await
+        {
+            return Some(Err(error));
+        }
+        (self.parent_changes.load(Ordering::Acquire) == changes).then_some(read)
+    }
+
+    /// Reads a range of any number of objects.
+    pub async fn read_extents(
+        &self,
+        offset: u64,
+        len: u64,
+        flags: OpFlags,
+    ) -> Result<Vec<Piece>, ImageError> {
+        let reads = self.layout.extents(offset, len).map(|extent| self.read_extent(extent, flags));
+        stream::iter(reads).buffered(OBJECTS_AT_A_TIME).try_concat().await
+    }
+
+    fn read_extent(
         &self,
         extent: Extent,
         flags: OpFlags,
     ) -> impl Future<Output = Result<Vec<Piece>, ImageError>> {
-        self.with_one_parent(move || self.read_extent_once(extent, flags))
+        self.with_one_parent(move || async move {
+            let look = match self.look_without_request(extent) {
+                Some(look) => look,
+                None => Look::Own(self.read_own(extent, flags).await),
+            };
+            self.read_after(extent, look, flags).await
+        })
     }
 
-    async fn read_extent_once(&self, extent: Extent, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
-        let Extent { object, offset, len, .. } = extent;
-        let (mut is_in_parent, mut asks_for_gaps) = (self.is_absent(object), false);
-        if self.has_gaps() && !is_in_parent && self.parent_of(object).is_some() {
-            let gaps = self.certain_gaps(object);
-            is_in_parent = gaps.is_some_and(|gaps| !(self.gaps.all() - gaps).touches(extent.bytes()));
-            asks_for_gaps = gaps.is_none_or(|gaps| gaps.touches(extent.bytes()));
+    /// Ends a read that began when the parent had changed so often.
+    pub async fn finish_read(
+        &self,
+        extent: Extent,
+        look: Look,
+        parent_changes: u64,
+        flags: OpFlags,
+    ) -> Result<Vec<Piece>, ImageError> {
+        match self.if_same_parent(parent_changes, self.read_after(extent, look, flags).await).await {
+            Some(read) => read,
+            None => Box::pin(self.read_extent(extent, flags)).await,
         }
-        if !is_in_parent && !asks_for_gaps {
-            let (name, ops) =
-                (data_object(&self.object_prefix, object), vec![OpKind::Read { offset, len }.into()]);
-            match self.data.operate_at(&name, self.version(), ops, Payload::none(), flags).await {
-                Ok(answer) => {
-                    if !self.is_verified(object, answer.user_version) {
-                        self.verify_object(object, Some(answer.user_version)).await?;
-                    }
-                    return self.pieces_of(extent, &answer);
+    }
+
+    #[inline(always)]
+    pub fn look_without_request(&self, extent: Extent) -> Option<Look> {
+        if self.is_absent(extent.object) {
+            return Some(Look::Parent);
+        }
+        if self.has_gaps() { self.look_at_gaps(extent) } else { None }
+    }
+
+    fn look_at_gaps(&self, extent: Extent) -> Option<Look> {
+        self.parent_of(extent.object)?;
+        match self.certain_gaps(extent.object) {
+            Some(gaps) if !(self.gaps.all() - gaps).touches(extent.bytes()) => Some(Look::Parent),
+            Some(gaps) if !gaps.touches(extent.bytes()) => None,
+            _ => Some(Look::Gaps),
+        }
+    }
+
+    #[inline(always)]
+    pub fn read_own(
+        &self,
+        extent: Extent,
+        flags: OpFlags,
+    ) -> impl Future<Output = Result<OpAnswer, OpError>> {
+        let ops = vec![OpKind::Read { offset: extent.offset, len: extent.len }.into()];
+        self.data.operate_on_data(
+            (&self.data_objects, extent.object),
+            self.version(),
+            ops,
+            Payload::none(),
+            flags,
+        )
+    }
+
+    async fn read_after(&self, extent: Extent, look: Look, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
+        let has_gaps = match look {
+            Look::Parent => false,
+            Look::Gaps => true,
+            Look::Own(answer) => match self.found(answer) {
+                Ok(Some(answer)) => {
+                    self.verify_object(extent.object, Some(answer.user_version)).await?;
+                    return self.pieces_of(extent, answer);
                 }
-                Err(error) => match self.found(Err(error)) {
-                    Ok(_) => is_in_parent = true,
-                    Err(error) if error.is_gap() => {}
-                    Err(error) => return Err(error),
-                },
-            }
-        }
+                Ok(None) => false,
+                Err(error) if error.is_gap() => true,
+                Err(error) => return Err(error),
+            },
+        };
         // Boxed, so that the future of each read stays small.
-        if !is_in_parent && let Some(pieces) = Box::pin(self.read_around_gaps(extent, flags)).await? {
+        if has_gaps && let Some(pieces) = Box::pin(self.read_around_gaps(extent, flags)).await? {
             return Ok(pieces);
         }
         self.read_parent(extent, None, flags).await
     }
 
     /// The data of an answer whose last operation has read an extent.
-    pub fn pieces_of(&self, extent: Extent, answer: &OpAnswer) -> Result<Vec<Piece>, ImageError> {
+    #[inline(always)]
+    pub fn pieces_of(&self, extent: Extent, answer: OpAnswer) -> Result<Vec<Piece>, ImageError> {
         let said = match answer.results.last().map(|result| &result.output) {
             Some(OpOutput::Data { len }) => *len,
             _ => 0,
         };
-        if said != answer.data.len() as u64 || said > extent.len {
+        match answer.data.segments() {
+            [only] if said == extent.len && said == only.data().len() as u64 => Ok(answer
+                .data
+                .into_segment()
+                .map_or_else(Vec::new, |only| vec![Piece::Data(only.into_data())])),
+            _ => self.pieces_of_parts(extent, said, &answer.data),
+        }
+    }
+
+    fn pieces_of_parts(&self, extent: Extent, said: u64, data: &Payload) -> Result<Vec<Piece>, ImageError> {
+        if said != data.len() as u64 || said > extent.len {
             return Err(OpError::BadAnswer { object: data_object(&self.object_prefix, extent.object) }.into());
         }
-        let mut pieces = Vec::with_capacity(answer.data.segments().len() + 1);
-        for segment in answer.data.segments() {
-            pieces.push(Piece::Data(segment.data().clone()));
-        }
-        if said < extent.len {
-            pieces.push(Piece::Zero(extent.len - said));
-        }
-        Ok(pieces)
+        let pieces = data.segments().iter().map(|segment| Piece::Data(segment.data().clone()));
+        Ok(pieces.chain((said < extent.len).then(|| Piece::Zero(extent.len - said))).collect())
     }
 
     /// What an extent shows where its object has nothing. That was found in this `version`, or it does not exist.
@@ -347,8 +425,7 @@ impl<I: ObjectIo> Inner<I> {
             Some(OpKind::Delete | OpKind::Truncate { .. } | OpKind::Zero { .. } | OpKind::Rollback { .. })
         );
         let flags = if takes_away { OpFlags::FULL_TRY } else { flags };
-        let object = data_object(&self.object_prefix, object);
-        match self.data.operate_at(&object, at, ops, data, flags).await {
+        match self.data.operate_on_data((&self.data_objects, object), at, ops, data, flags).await {
             Ok(_) => Ok(()),
             Err(error) if takes_away && error.is_not_found() => Ok(()),
             Err(error) => Err(error.into()),

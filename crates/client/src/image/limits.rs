@@ -183,16 +183,20 @@ impl<I: ObjectIo> Inner<I> {
     /// Waits until the limits let a request begin.
     #[inline]
     pub(super) async fn admit(&self, is_write: bool, bytes: u64) {
-        let throttle = &*self.throttle;
-        if self.io.obeys_limits()
-            && (!throttle.is_free.load(Relaxed) || self.io.now().0 >= throttle.reread_at_us.load(Relaxed))
-        {
+        if self.may_be_limited() {
             // Boxed, so that the future of each request stays small.
             Box::pin(self.wait_for_limits(is_write, bytes)).await;
         }
     }
 
-    async fn wait_for_limits(&self, is_write: bool, bytes: u64) {
+    #[inline(always)]
+    pub(super) fn may_be_limited(&self) -> bool {
+        let throttle = &*self.throttle;
+        self.io.obeys_limits()
+            && (!throttle.is_free.load(Relaxed) || self.io.now().0 >= throttle.reread_at_us.load(Relaxed))
+    }
+
+    pub(super) async fn wait_for_limits(&self, is_write: bool, bytes: u64) {
         let throttle = &*self.throttle;
         self.reread_limits_if_due();
         if !throttle.is_known.initialized() {

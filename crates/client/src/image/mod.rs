@@ -98,6 +98,8 @@ pub use mirror::{
     remove_copied, send, send_from, set_line, standing,
 };
 pub use moment::Moment;
+#[doc(hidden)]
+pub use names::DataObjects;
 pub use names::{
     FEATURE_DATA_POOL, FEATURE_DEEP_FLATTEN, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING,
     FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, FEATURE_PARTIAL_COPY_UP, ORDER_DEFAULT,
@@ -128,7 +130,7 @@ use cairn_wire::ErrorCode;
 use cairn_wire::op::OpFlags;
 use call::{Header, Links, Shape, well_formed};
 use clones::ParentLink;
-use data::Edit;
+use data::{Edit, Look};
 use filling::Filling;
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use layout::Layout;
@@ -227,6 +229,7 @@ struct Inner<I: ObjectIo> {
     id: String,
     header: String,
     object_prefix: String,
+    data_objects: DataObjects,
     layout: Layout,
     features: AtomicU64,
     /// As in [`Links`], when the image was opened or the lock acquired.
@@ -444,6 +447,7 @@ impl<I: ObjectIo> Image<I> {
                 name: name.into(),
                 header: header_object(&id),
                 id,
+                data_objects: DataObjects::new(io.namespace(), &object_prefix),
                 object_prefix,
                 layout: Layout { order },
                 features: AtomicU64::new(features),
@@ -569,25 +573,52 @@ impl<I: ObjectIo> Image<I> {
     ///
     /// # Errors
     /// If the range is outside the image, or an operation fails.
-    pub async fn read(&self, offset: u64, len: u64) -> Result<Vec<Piece>, ImageError> {
-        self.inner.admit(false, len).await;
-        self.read_with(offset, len, OpFlags::default()).await
+    pub fn read(&self, offset: u64, len: u64) -> impl Future<Output = Result<Vec<Piece>, ImageError>> {
+        self.read_if(true, offset, len, OpFlags::default())
     }
 
     /// Reads whatever the limits say.
-    async fn read_with(&self, offset: u64, len: u64, flags: OpFlags) -> Result<Vec<Piece>, ImageError> {
+    fn read_with(
+        &self,
+        offset: u64,
+        len: u64,
+        flags: OpFlags,
+    ) -> impl Future<Output = Result<Vec<Piece>, ImageError>> {
+        self.read_if(false, offset, len, flags)
+    }
+
+    /// The usual read is one function, since each level of futures takes a hundred instructions. The rest is boxed, so
+    /// that its future stays small.
+    async fn read_if(
+        &self,
+        obeys_limits: bool,
+        offset: u64,
+        len: u64,
+        flags: OpFlags,
+    ) -> Result<Vec<Piece>, ImageError> {
         let inner = &*self.inner;
+        if obeys_limits && inner.may_be_limited() {
+            Box::pin(inner.wait_for_limits(false, len)).await;
+        }
         inner.usable()?;
         inner.check_range(offset, len)?;
-        let mut extents = inner.layout.extents(offset, len);
-        let (Some(first), second) = (extents.next(), extents.next()) else { return Ok(Vec::new()) };
-        let Some(second) = second else { return inner.read_extent(first, flags).await };
-        let all = [first, second].into_iter().chain(extents);
-        let parts: Vec<Vec<Piece>> = iter(all.map(|extent| inner.read_extent(extent, flags)))
-            .buffered(OBJECTS_AT_A_TIME)
-            .try_collect()
-            .await?;
-        Ok(parts.into_iter().flatten().collect())
+        let Some(extent) = inner.layout.extents(offset, len).next().filter(|first| first.len == len) else {
+            return Box::pin(inner.read_extents(offset, len, flags)).await;
+        };
+        let parent_changes = inner.parent_changes.load(Ordering::Acquire);
+        let look = match inner.look_without_request(extent) {
+            Some(look) => look,
+            None => match inner.read_own(extent, flags).await {
+                Ok(answer)
+                    if inner.is_verified(extent.object, answer.user_version)
+                        && inner.parent_changes.load(Ordering::Acquire) == parent_changes =>
+                {
+                    return inner.pieces_of(extent, answer);
+                }
+                answer => Look::Own(answer),
+            },
+        };
+        Box::pin(inner.finish_read(extent, look, parent_changes, flags)).await
     }
 
     /// Writes `data`. When this returns, every replica has stored it durably.

@@ -2,6 +2,7 @@
 //! software use them.
 
 use bytes::Bytes;
+use cairn_crush::placement::{NameHasher, object_hash};
 use cairn_types::SnapId;
 pub use cairn_wire::rbd::gaps::FEATURE_PARTIAL_COPY_UP;
 pub use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED};
@@ -133,13 +134,47 @@ pub fn origin_key(snap: SnapId) -> Bytes {
 
 /// Name of a data object.
 pub fn data_object(prefix: &str, index: u64) -> String {
-    // `format!` would take a tenth of the client's own instructions for a read.
-    let digits = [(index >> 32) as u32, index as u32].map(hex_digits);
-    let mut name = String::with_capacity(prefix.len() + 17);
-    name.push_str(prefix);
-    name.push('.');
-    name.push_str(str::from_utf8(digits.as_flattened()).expect("digits are ASCII"));
-    name
+    format!("{prefix}.{index:016x}")
+}
+
+/// Names the data objects of an image, and hashes these names. Doing that from scratch would take a tenth of the client's
+/// instructions for a read.
+#[derive(Debug)]
+pub struct DataObjects {
+    namespace: String,
+    prefix: String,
+    /// What the names of the first 2^32 have in common.
+    beginning: String,
+    hasher: NameHasher,
+}
+
+impl DataObjects {
+    pub(super) fn new(namespace: &str, prefix: &str) -> DataObjects {
+        let beginning = format!("{prefix}.00000000");
+        let hasher = NameHasher::new(namespace, &beginning);
+        DataObjects { namespace: namespace.into(), prefix: prefix.into(), beginning, hasher }
+    }
+
+    pub(crate) fn name(&self, index: u64) -> String {
+        self.name_and_hash(index).0
+    }
+
+    #[inline(always)]
+    pub(crate) fn name_and_hash(&self, index: u64) -> (String, u32) {
+        let Ok(index) = u32::try_from(index) else { return self.of_far_object(index) };
+        let mut name = String::with_capacity(self.beginning.len() + 8);
+        name.push_str(&self.beginning);
+        name.push_str(str::from_utf8(&hex_digits(index)).expect("digits are ASCII"));
+        let hash = self.hasher.hash(&name);
+        (name, hash)
+    }
+
+    #[cold]
+    fn of_far_object(&self, index: u64) -> (String, u32) {
+        let name = data_object(&self.prefix, index);
+        let hash = object_hash(&self.namespace, "", &name);
+        (name, hash)
+    }
 }
 
 /// Spreads the eight nibbles to bytes, and converts all at once.
@@ -155,7 +190,12 @@ fn hex_digits(number: u32) -> [u8; 8] {
 
 #[test]
 fn data_objects_are_named_by_sixteen_hexadecimal_digits() {
-    for index in [0, 9, 10, 0x0123_4567_89ab_cdef, 0xfedc_ba98_7654_3210, u64::MAX] {
-        assert_eq!(data_object("rbd_data.1", index), format!("rbd_data.1.{index:016x}"));
+    for (namespace, prefix) in [("", "rbd_data.10226b8b4567"), ("tenant", "rbd_data.1"), ("a", ""), ("", "r")]
+    {
+        for index in [0, 9, 10, 0x89ab_cdef, 0x0123_4567_89ab_cdef, u64::MAX] {
+            let name = format!("{prefix}.{index:016x}");
+            let hash = object_hash(namespace, "", &name);
+            assert_eq!(DataObjects::new(namespace, prefix).name_and_hash(index), (name, hash));
+        }
     }
 }

@@ -45,8 +45,12 @@ impl<I: ObjectIo> Image<I> {
 
 impl<I: ObjectIo> Inner<I> {
     /// Fails if the content must not be read or changed through this handle.
+    #[inline(always)]
     pub fn usable(&self) -> Result<(), ImageError> {
-        self.obstacle.read().clone().map_or(Ok(()), Err)
+        match &*self.obstacle.read() {
+            None => Ok(()),
+            Some(obstacle) => Err(obstacle.clone()),
+        }
     }
 
     /// Fails with an obstacle, unless the image may have been opened to clear it. Then only its use fails.

@@ -19,7 +19,6 @@ use cairn_wire::op::{Op, OpKind};
 use cairn_wire::rbd::snapshot_key;
 use futures_util::future::try_join;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -60,7 +59,22 @@ pub struct Verified {
     /// How many of these are done. Locked during a check, so that all who wait share the next one.
     done: tokio::sync::Mutex<u64>,
     /// Objects and their versions, by index modulo [`VERSIONS_MAX`].
-    versions: Mutex<BTreeMap<u64, (u64, u64)>>,
+    versions: Mutex<Vec<Option<(u64, u64)>>>,
+}
+
+impl Verified {
+    #[inline]
+    fn has(&self, object: u64, version: u64) -> bool {
+        self.versions.lock().get((object % VERSIONS_MAX) as usize) == Some(&Some((object, version)))
+    }
+
+    fn add(&self, object: u64, version: u64) {
+        let (mut versions, slot) = (self.versions.lock(), (object % VERSIONS_MAX) as usize);
+        if versions.len() <= slot {
+            versions.resize(slot + 1, None);
+        }
+        versions[slot] = Some((object, version));
+    }
 }
 
 impl<I: ObjectIo> Image<I> {
@@ -153,22 +167,20 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Whether [`Inner::verify_object`] would have nothing to do.
-    #[inline]
+    #[inline(always)]
     pub fn is_verified(&self, object: u64, version: u64) -> bool {
-        self.verified.get().is_none_or(|verified| {
-            verified.expected.get().is_none()
-                && verified.versions.lock().get(&(object % VERSIONS_MAX)) == Some(&(object, version))
-        })
+        self.verified
+            .get()
+            .is_none_or(|verified| verified.expected.get().is_none() && verified.has(object, version))
     }
 
     /// As [`Inner::verify`], for one object in the version that was read; `None` if it does not exist.
     pub async fn verify_object(&self, object: u64, version: Option<u64>) -> Result<(), ImageError> {
         let Some(verified) = self.verified.get() else { return Ok(()) };
-        let (slot, read) = (object % VERSIONS_MAX, version.map(|version| (object, version)));
-        if read.is_none() || verified.versions.lock().get(&slot) != read.as_ref() {
+        if !version.is_some_and(|version| verified.has(object, version)) {
             // Boxed, so that the future of each read stays small.
             Box::pin(self.verify()).await?;
-            verified.versions.lock().extend(read.map(|read| (slot, read)));
+            version.into_iter().for_each(|version| verified.add(object, version));
         }
         self.check_version(object, version)
     }

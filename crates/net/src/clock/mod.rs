@@ -27,7 +27,9 @@ fn wall() -> Timestamp {
     )
 }
 
-fn steady() -> Steady {
+/// The half of [`now`] that never goes back.
+#[inline]
+pub fn steady() -> Steady {
     let time = clock_gettime(ClockId::Boottime);
     Steady(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)
 }

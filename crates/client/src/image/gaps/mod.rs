@@ -78,7 +78,7 @@ impl<I: ObjectIo> Inner<I> {
         let Some((gaps, answer)) = self.with_gaps(extent.object, Some(read), flags).await? else {
             return Ok(None);
         };
-        let (own, version) = (self.pieces_of(extent, &answer)?, Some(answer.user_version));
+        let (version, own) = (Some(answer.user_version), self.pieces_of(extent, answer)?);
         let gaps = gaps.touching(extent.bytes()).ranges();
         let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
             return self.verify_object(extent.object, version).await.map(|()| Some(own));

@@ -19,6 +19,7 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Returns whether an object is known not to exist in the version that is read.
+    #[inline(always)]
     pub fn is_absent(&self, object: u64) -> bool {
         if self.snap.is_some() {
             return self.state_in(self.snapshot_map.get(), object) == NONE;
