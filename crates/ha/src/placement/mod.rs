@@ -277,7 +277,10 @@ fn obstacle(
         return Some(NoPlace::Bridge(bridge.clone()));
     }
     let host = capacity.host.as_ref().filter(|_| !Canary::FeaturesIgnored.is_on());
-    if let Some(feature) = host.and_then(|host| vm.spec.needs.difference(&host.features).next()) {
+    // A machine without QEMU lacks all CPU flags, too.
+    let is_flag = |feature: &&Feature| feature.as_str().starts_with("CPU flag");
+    if let Some(feature) = host.and_then(|host| vm.spec.needs.difference(&host.features).min_by_key(is_flag))
+    {
         return Some(NoPlace::Feature(feature.clone()));
     }
     vm.placement.failed.contains(node).then_some(NoPlace::Failed)

@@ -53,6 +53,22 @@ fn the_reason_names_what_comes_closest_to_a_place() {
 }
 
 #[test]
+fn a_machine_without_qemu_is_not_blamed_for_its_processor() {
+    let (mut state, mut machines) = (State::default(), machines(&[("n1", 4_000)]));
+    let vm = add(
+        &mut state,
+        "a",
+        Spec { needs: ["CPU flag aes", "QEMU"].map(Feature::new).into(), ..Spec::default() },
+    );
+    for (has, lacks) in [(None, "QEMU"), (Some("QEMU"), "CPU flag aes")] {
+        let features = has.into_iter().map(Feature::new).collect();
+        machines.get_mut(&node("n1")).unwrap().host =
+            Some(Host { features, emulates: false, bridge_faults: [].into() });
+        assert_eq!(choose(&state, &machines, &vm, false), Err(NoPlace::Feature(Feature::new(lacks))));
+    }
+}
+
+#[test]
 fn what_would_happen_if_a_machine_were_lost() {
     let (mut state, machines) = (State::default(), machines(&[("n1", 4_000), ("n2", 4_000)]));
     for (name, priority) in [("a", 0), ("b", 0), ("c", 5)] {
