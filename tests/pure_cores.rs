@@ -125,13 +125,14 @@ const FOREIGN: [&str; 13] = [
 ];
 
 /// Sources that cores use, with the same rules.
-const USED_BY_CORES: [&str; 10] = [
+const USED_BY_CORES: [&str; 11] = [
     "crates/iscsi/src",
     "crates/ceph/src",
     "crates/mon/src/ceph",
     "crates/balance/src",
     "crates/paxos/src",
     "crates/osd/src/object",
+    "crates/osd/src/persist/flat.rs",
     "crates/mon/src/service",
     "crates/mon/src/message.rs",
     "crates/mon/src/daemon/access/mod.rs",

@@ -2,9 +2,9 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
-use crate::harness::wait::next_of;
 use crate::harness::hosts::Host;
 use crate::harness::vm::terminal;
+use crate::harness::wait::next_of;
 use crate::harness::{SOON, soon, tools};
 use crate::vm_host::{one_machine, sh};
 use serde_json::{Value, json};

@@ -2,10 +2,10 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
-use crate::harness::wait::Wait;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Neighbour};
 use crate::harness::vm::{processes, terminal, transport, why};
+use crate::harness::wait::Wait;
 use crate::harness::{SOON, soon};
 use crate::vm_host::{becomes, sh};
 use rustix::process::{Pid, Signal, kill_process};

@@ -2,11 +2,11 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
-use crate::harness::wait::next_of;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::released::{MACHINES, document, isolated};
 use crate::harness::vm::{console, processes, signal, why};
+use crate::harness::wait::next_of;
 use crate::harness::{SOON, is_clean, soon};
 use crate::releases::WEB;
 use crate::users::ask;

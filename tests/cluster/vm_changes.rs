@@ -2,9 +2,9 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
-use crate::harness::wait::next_of;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::{boot, console, signal, terminal, transport};
+use crate::harness::wait::next_of;
 use crate::harness::{SOON, cd, soon};
 use crate::vm_host::{create, one_machine, sh, shown};
 use serde_json::json;

@@ -2,10 +2,10 @@
 //!
 //! Needs: root, e2fsprogs, nftables, guests
 
-use crate::harness::wait::Wait;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::vm::terminal;
+use crate::harness::wait::Wait;
 use crate::harness::{SOON, soon};
 use crate::vm_host::{becomes, one_machine, sh, shown};
 use serde_json::{Value, json};

@@ -2,11 +2,11 @@
 //!
 //! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
-use crate::harness::wait::Wait;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::transcript::{self, words, writes};
 use crate::harness::vm::{console, processes, signal, transport, why};
+use crate::harness::wait::Wait;
 use crate::harness::{SOON, is_clean, report_time, soon, tools};
 use serde_json::Value;
 use std::sync::mpsc::Receiver;

@@ -166,10 +166,10 @@ impl Pg {
 
     /// Logs the write that was just ordered. The caller sends it to all [`Pg::fast_replicas`], and stores it with
     /// [`Pg::info`].
-    #[inline]
-    pub fn log_fast_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
-        self.await_copies_of_fast_write(id, entry);
-        self.append_fast_write(entry, OnDurable::Committed(entry.version))
+    #[inline(always)]
+    pub fn log_fast_write(&mut self, id: OpId, entry: LogEntry) -> PersistToken {
+        self.await_copies_of_fast_write(id, &entry);
+        self.append_fast_write(OnDurable::Committed(entry.version), entry)
     }
 
     /// Whether this replica would only log and store a write of its primary.
@@ -193,15 +193,15 @@ impl Pg {
     }
 
     /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].
-    #[inline]
-    pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: &LogEntry) -> PersistToken {
+    #[inline(always)]
+    pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: LogEntry) -> PersistToken {
         self.heard_committed(order.committed_to);
-        self.append_fast_write(entry, OnDurable::Reply(from, entry.version))
+        self.append_fast_write(OnDurable::Reply(from, entry.version), entry)
     }
 
     #[inline(always)]
-    fn append_fast_write(&mut self, entry: &LogEntry, then: OnDurable) -> PersistToken {
-        self.log.append_with_own_name(entry.clone());
+    fn append_fast_write(&mut self, then: OnDurable, entry: LogEntry) -> PersistToken {
+        self.log.append_with_own_name(entry);
         self.begin_transaction(Some(then))
     }
 

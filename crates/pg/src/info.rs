@@ -74,7 +74,7 @@ impl Tally {
 }
 
 /// State of one copy of the group (RADOS `pg_info_t`).
-#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PgInfo {
     /// Id of the group.
     pub pgid: PgId,
@@ -100,14 +100,6 @@ pub struct PgInfo {
     /// [`PgId::split_bits`] of the objects that this copy has. It tells a copy that was away whether it has to split.
     #[serde(default, with = "Since::<2>")]
     pub split_bits: u8,
-}
-
-/// As for [`crate::LogEntry`].
-impl Clone for PgInfo {
-    #[inline(always)]
-    fn clone(&self) -> PgInfo {
-        PgInfo { last_backfill: self.last_backfill.clone(), ..*self }
-    }
 }
 
 impl PgInfo {

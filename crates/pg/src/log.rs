@@ -48,7 +48,7 @@ pub enum EntryNote {
 }
 
 /// Log entry: one change of one object.
-#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
     /// Position in the history.
     pub version: Version,
@@ -73,14 +73,6 @@ pub struct LogEntry {
     /// Further facts about the change.
     #[serde(default, with = "Since::<4>")]
     pub note: EntryNote,
-}
-
-/// The derived one stays a call, and takes three times the instructions.
-impl Clone for LogEntry {
-    #[inline(always)]
-    fn clone(&self) -> LogEntry {
-        LogEntry { object: self.object.clone(), result: self.result.clone(), ..*self }
-    }
 }
 
 impl LogEntry {
@@ -275,23 +267,34 @@ impl PgLog {
     /// Index of the first entry that is not older than `version`.
     #[inline(always)]
     fn position(&self, version: Version) -> usize {
-        // Versions rarely skip a number, so there is nothing to search.
-        let first = self.entries.front().map_or(0, |entry| entry.version.version);
-        let guess = version.version.saturating_sub(first) as usize;
-        match self.entries.get(guess) {
-            Some(entry) if entry.version == version => guess,
-            _ => self.search(version),
-        }
+        self.guess(version).map_or_else(|| self.search(version), |(at, _)| at)
+    }
+
+    /// Versions rarely skip a number, so there is usually nothing to search.
+    #[inline(always)]
+    fn guess(&self, version: Version) -> Option<(usize, &LogEntry)> {
+        let at = self
+            .entries
+            .len()
+            .wrapping_sub(self.head.version.wrapping_sub(version.version).wrapping_add(1) as usize);
+        Some((at, self.entries.get(at).filter(|entry| entry.version == version)?))
     }
 
     #[inline(never)]
     fn search(&self, version: Version) -> usize {
+        // The last write of most objects of a large disk has left the log.
+        if self.entries.front().is_none_or(|first| version <= first.version) {
+            return 0;
+        }
         self.entries.partition_point(|entry| entry.version < version)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, version: Version) -> Option<&LogEntry> {
-        self.entries.get(self.position(version)).filter(|entry| entry.version == version)
+        match self.guess(version) {
+            Some((_, entry)) => Some(entry),
+            None => self.entries.get(self.search(version)).filter(|entry| entry.version == version),
+        }
     }
 
     /// Version of the newest entry older than `version`, or the tail.

@@ -30,7 +30,7 @@ impl Numbered for PoolId {
 impl Numbered for PgId {
     #[inline]
     fn number(self) -> usize {
-        (self.seed as usize).wrapping_add((self.pool.0 as usize).wrapping_mul(389))
+        self.seed as usize ^ (self.pool.0 as usize) << 6
     }
 }
 

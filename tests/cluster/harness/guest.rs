@@ -1,9 +1,9 @@
 //! A guest with Debian's cloud kernel, busybox and a script, all in memory. It runs in QEMU without hardware
 //! acceleration. Its only disk is the image under test.
 
-use super::wait::{Wait, next_of};
 use super::cpio::Cpio;
 use super::hosts::Host;
+use super::wait::{Wait, next_of};
 use super::{Cluster, tools};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};

@@ -1,8 +1,8 @@
 //! VMs of a cluster, with the guests of `guest`.
 
-use super::wait::Wait;
 use super::SOON;
 use super::hosts::Host;
+use super::wait::Wait;
 use std::io::{BufRead, BufReader};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};

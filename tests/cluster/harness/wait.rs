@@ -29,7 +29,8 @@ impl Wait {
         let passed = self.looked_at.get().elapsed();
         if passed >= LOOK_EVERY {
             self.looked_at.set(Instant::now());
-            self.counted.update(|counted| counted + passed.div_f64(threads_per_processor().clamp(1.0, STRETCH_MAX)));
+            self.counted
+                .update(|counted| counted + passed.div_f64(threads_per_processor().clamp(1.0, STRETCH_MAX)));
         }
         self.counted.get() < limit
     }
@@ -42,8 +43,13 @@ impl Wait {
             }
         }
         // Their times tell a guest that hangs from one that starves.
-        let times = Command::new("ps").args(["-C", "qemu-system-x86_64", "-o", "pid,stat,etimes,cputimes"]).output();
-        eprintln!("waited {:?}; {:?}", self.begun.elapsed(), times.map(|times| String::from_utf8(times.stdout)));
+        let times =
+            Command::new("ps").args(["-C", "qemu-system-x86_64", "-o", "pid,stat,etimes,cputimes"]).output();
+        eprintln!(
+            "waited {:?}; {:?}",
+            self.begun.elapsed(),
+            times.map(|times| String::from_utf8(times.stdout))
+        );
         Err(RecvTimeoutError::Timeout)
     }
 }

@@ -4,11 +4,11 @@
 
 use super::backups::{back_up_changes, flip};
 use super::*;
-use crate::harness::wait::next_of;
 use crate::harness::SOON;
 use crate::harness::guest::write_system;
 use crate::harness::hosts::Hosts;
 use crate::harness::vm::terminal;
+use crate::harness::wait::next_of;
 use std::io::Write;
 use std::process::ChildStdin;
 use std::sync::mpsc::Receiver;

@@ -3,8 +3,8 @@
 //! Needs: root, qemu-utils, e2fsprogs, nftables, guests
 
 use super::*;
-use crate::harness::wait::next_of;
 use crate::harness::vm::terminal;
+use crate::harness::wait::next_of;
 use crate::harness::{SOON, guest::write_system, soon};
 use crate::vm_host::one_machine;
 use cairn_files::vm::kit;
@@ -261,8 +261,8 @@ fn each_kind_of_definition_boots_with_its_uuid() {
         eprintln!("{}", sh(host, &format!("cairn vm import {arguments} --name web --bridge user")));
         sh(host, "cairn vm set web --memory 192MiB --cpus 1 && cairn vm start web");
         let (_keys, lines) = terminal(host, "web");
-        let said = std::iter::repeat_with(|| next_of(&lines, SOON).unwrap())
-            .find(|line| line.starts_with("has "));
+        let said =
+            std::iter::repeat_with(|| next_of(&lines, SOON).unwrap()).find(|line| line.starts_with("has "));
         assert!(
             said.as_ref().is_some_and(|it| it.contains(UUID) && it.contains(also_seen)),
             "{arguments}: {said:?}"

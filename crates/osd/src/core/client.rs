@@ -422,7 +422,8 @@ impl Osd {
             return no(ErrorCode::PERM);
         }
         let object = &request.object;
-        if !map.pools.contains_key(&request.pg.pool) {
+        let group = view.group_of(object.pool, object.hash);
+        if group != Some(request.pg) && !map.pools.contains_key(&request.pg.pool) {
             return no(ErrorCode::NOENT);
         }
         // Requests about a whole group name no object.
@@ -432,7 +433,7 @@ impl Osd {
             {
                 return no(ErrorCode::INVAL);
             }
-            if view.group_of(object.pool, object.hash) != Some(request.pg) {
+            if group != Some(request.pg) {
                 return no(ErrorCode::STALE);
             }
         }

@@ -1,14 +1,68 @@
 //! The stored values of a fast-path write, as [`super::form`] would encode them. See [`mod@cairn_wire::flat`].
 
-use super::form::{LEVELS_FROM, VERSION};
+use super::form::{self, LEVELS_FROM, VERSION};
+use super::pg::journal_values;
 use cairn_pg::{EntryKind, EntryNote, History, LogEntry, PgInfo, Position, Tally};
 use cairn_wire::flat::{Flat, put_bytes};
+use smallvec::SmallVec;
 
 const LEVEL_2: u8 = LEVELS_FROM + 2;
 /// Tags of `Position::Max`, `EntryKind::Modify` and `Some`.
 const COMPLETE: u32 = 2;
 const MODIFY: u32 = 0;
 const SOME: u8 = 1;
+
+/// The info of a group and the entry that has led to it, as its journal stores them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JournalValues {
+    pub(super) values: SmallVec<u8, 384>,
+    pub(super) header_len: usize,
+}
+
+impl JournalValues {
+    #[inline(always)]
+    pub(crate) fn of(info: &PgInfo, entry: &LogEntry) -> JournalValues {
+        let mut values = JournalValues { values: SmallVec::new(), header_len: 0 };
+        if values.put_flat(info, entry).is_none() {
+            values.put_general(info, entry);
+        }
+        if cfg!(debug_assertions) {
+            let mut general = JournalValues { values: SmallVec::new(), header_len: 0 };
+            general.put_general(info, entry);
+            assert_eq!(values, general);
+        }
+        values
+    }
+
+    #[inline(always)]
+    fn put_flat(&mut self, info: &PgInfo, entry: &LogEntry) -> Option<()> {
+        const LEN: usize = 512;
+        let mut bytes = [0; LEN];
+        let mut rest = &mut bytes[..];
+        put_info(info, &mut rest)?;
+        self.header_len = LEN - rest.len();
+        put_entry(entry, &mut rest)?;
+        let len = LEN - rest.len();
+        self.values.extend_from_slice_copy(&bytes[..len]);
+        Some(())
+    }
+
+    #[inline(never)]
+    fn put_general(&mut self, info: &PgInfo, entry: &LogEntry) {
+        let (header, entries) = journal_values(info, std::slice::from_ref(entry));
+        self.values.extend_from_slice_copy(&header);
+        self.values.extend_from_slice_copy(&entries[0]);
+        self.header_len = header.len();
+    }
+
+    pub(crate) fn decode(&self) -> (PgInfo, LogEntry) {
+        let (header, entry) = self.values.split_at(self.header_len);
+        (
+            form::decode(header).expect("it was encoded here"),
+            form::decode(entry).expect("it was encoded here"),
+        )
+    }
+}
 
 macro_rules! put {
     ($out:ident: $($value:expr),*) => {{
@@ -18,7 +72,7 @@ macro_rules! put {
 }
 
 #[inline(always)]
-pub(super) fn put_info(info: &PgInfo, out: &mut &mut [u8]) -> Option<()> {
+fn put_info(info: &PgInfo, out: &mut &mut [u8]) -> Option<()> {
     let &PgInfo {
         pgid,
         last_update,
@@ -58,7 +112,7 @@ pub(super) fn put_info(info: &PgInfo, out: &mut &mut [u8]) -> Option<()> {
 }
 
 #[inline(always)]
-pub(super) fn put_entry(entry: &LogEntry, out: &mut &mut [u8]) -> Option<()> {
+fn put_entry(entry: &LogEntry, out: &mut &mut [u8]) -> Option<()> {
     let LogEntry {
         version,
         prior_version,

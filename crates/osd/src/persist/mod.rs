@@ -35,6 +35,7 @@ mod writer;
 pub use answer::{Answering, Reading, Step, read_result, sweep};
 pub use clones::{CloneStore, find_clones};
 pub use export::ExportedMaps;
+pub use flat::JournalValues;
 pub use form::FormError;
 pub use host::{
     HOST, Host, KEEP_MAPS_STEP, MapsKept, create_host, load_host, maps_transaction, read_maps, superblock_op,

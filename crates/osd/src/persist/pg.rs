@@ -1,7 +1,7 @@
 //! State of a group. Its log and info are in the journal of the group's collection; what changes seldom is in
 //! omap entries of one object there.
 
-use super::{FormError, OWN_POOL, PersistError, clone_index, form};
+use super::{FormError, JournalValues, OWN_POOL, PersistError, clone_index, form};
 use crate::core::LoggedWrite;
 use crate::object::{
     BadChange, VERSION_XATTR, apply, encode_version, partial_object, remove, restore, unpack,
@@ -75,7 +75,7 @@ fn request_keys(versions: &[Version]) -> Vec<Bytes> {
 }
 
 /// Encoded info and log entries, in one allocation.
-fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<Bytes, 1>) {
+pub(super) fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<Bytes, 1>) {
     let mut bytes = Vec::with_capacity((entries.len() + 1) * 224);
     form::encode_into(info, &mut bytes);
     let mut ends: SmallVec<usize, 4> = SmallVec::from([bytes.len()]);
@@ -85,29 +85,6 @@ fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<Bytes
     }
     let all = Bytes::from(bytes);
     (all.slice(..ends[0]), ends.windows(2).map(|part| all.slice(part[0]..part[1])).collect())
-}
-
-/// Appends the encoded info and an entry to `out`. Returns the length of the info.
-#[inline(never)]
-fn put_journal_values(info: &PgInfo, entry: &LogEntry, out: &mut SmallVec<u8, 384>) -> usize {
-    let (header, entries) = journal_values(info, std::slice::from_ref(entry));
-    out.extend_from_slice_copy(&header);
-    out.extend_from_slice_copy(&entries[0]);
-    header.len()
-}
-
-/// The same for the usual values of a fast-path write.
-#[inline(always)]
-fn put_flat_journal_values(info: &PgInfo, entry: &LogEntry, out: &mut SmallVec<u8, 384>) -> Option<usize> {
-    const LEN: usize = 512;
-    let mut bytes = [0; LEN];
-    let mut rest = &mut bytes[..];
-    super::flat::put_info(info, &mut rest)?;
-    let header_len = LEN - rest.len();
-    super::flat::put_entry(entry, &mut rest)?;
-    let len = LEN - rest.len();
-    out.extend_from_slice_copy(&bytes[..len]);
-    Some(header_len)
 }
 
 /// Omap keys with their values, in one allocation.
@@ -219,28 +196,22 @@ impl PgWriter {
     /// As [`PgWriter::transaction`], for a fast-path write. The group is active, so it is stored already.
     #[inline(always)]
     pub(super) fn fast_write(&mut self, write: LoggedWrite) -> FastWrite {
-        let LoggedWrite { ref pg_info, ref entry, offset, info, .. } = write;
-        let mut values = SmallVec::new();
-        let header_len = put_flat_journal_values(pg_info, entry, &mut values)
-            .unwrap_or_else(|| put_journal_values(pg_info, entry, &mut values));
-        if cfg!(debug_assertions) {
-            let mut general = SmallVec::new();
-            assert_eq!((put_journal_values(pg_info, entry, &mut general), &general), (header_len, &values));
-        }
-        let at = self.end();
-        self.entries.push_back(entry.version);
-        FastWrite {
+        let LoggedWrite { version, object, journal, offset, data, info, coded, .. } = write;
+        let (JournalValues { values, header_len }, at) = (journal, self.end());
+        self.entries.push_back(version);
+        let mut write = FastWrite {
             pg: self.pgid,
+            object,
             offset,
-            checksums: whole_block_sums(offset, &write.data),
-            xattrs: [
-                (INFO_XATTR, info.encode_with(write.coded.as_deref())),
-                (VERSION_XATTR, SmallVec::from(version_array(entry.version))),
-            ],
+            checksums: whole_block_sums(offset, &data),
+            data: data.into_data(),
+            xattrs: [(INFO_XATTR, info.to_array().into()), (VERSION_XATTR, version_array(version).into())],
             journal: JournalAppend { first: self.first, at, values, header_len },
-            object: write.entry.object,
-            data: write.data.into_data(),
+        };
+        if let Some(coded) = coded {
+            write.xattrs[0].1 = info.encode_with(Some(&coded));
         }
+        write
     }
 
     /// Begins a transaction: creates the collection if it does not exist.

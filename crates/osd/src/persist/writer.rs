@@ -50,7 +50,7 @@ impl Writer {
     /// Transaction of a fast-path write.
     #[inline(always)]
     pub fn fast_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
-        let (pgid, token) = (write.pg_info.pgid, write.token);
+        let (pgid, token) = (write.pgid, write.token);
         let writer = self.groups.get_or_insert_with(pgid, || PgWriter::new(pgid));
         (Change::Fast(writer.fast_write(write)), Purpose::Pg(pgid, token))
     }

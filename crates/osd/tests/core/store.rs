@@ -569,7 +569,7 @@ fn list(group: &Group, range: &ListRange) -> Vec<(ObjectKey, Version)> {
 pub fn write_of(effect: Effect) -> Result<Write, Box<Effect>> {
     match effect {
         Effect::Persist { pgid, txn, .. } => Ok(Write::Group(pgid, Box::new(txn))),
-        Effect::PersistWrite(write) => Ok(Write::Group(write.pg_info.pgid, Box::new(write.into()))),
+        Effect::PersistWrite(write) => Ok(Write::Group(write.pgid, Box::new(write.into()))),
         Effect::RemovePg { pgid } => Ok(Write::Remove(pgid)),
         Effect::KeepMaps { full, increments, remove_before } => {
             Ok(Write::Maps { full, increments, remove_before })

@@ -53,15 +53,15 @@ impl<D: Device> Engine<D> {
     pub(super) fn look_ahead(&mut self) {
         for at in 0..self.queue.len().min(LOOKAHEAD) {
             let queued = &mut self.queue[at];
-            if queued.is_prefetched || queued.attempts.is_waiting() {
+            if queued.is_prefetched || queued.attempts.as_ref().is_some_and(Attempts::is_waiting) {
                 continue;
             }
-            let mut attempts = std::mem::take(&mut queued.attempts);
+            let mut attempts = queued.attempts.take().unwrap_or_default();
             // Planning will meet the same error.
             let done = self.attempt(&mut attempts, |engine| {
                 _ = engine.state.prefetch(engine.queue[at].change.generalize())
             });
-            (self.queue[at].attempts, self.queue[at].is_prefetched) = (attempts, done.is_some());
+            (self.queue[at].attempts, self.queue[at].is_prefetched) = (Some(attempts), done.is_some());
         }
     }
 }

@@ -4,7 +4,6 @@ use crate::format::codec::Put;
 use crate::format::mutation::Mutation;
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
-use std::collections::VecDeque;
 
 /// Capacity that is kept after a record, in bytes.
 const KEPT_BYTES: usize = 256 << 10;
@@ -14,7 +13,7 @@ const KEPT_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Bodies {
     pub encoded: Vec<u8>,
-    payloads: VecDeque<Payload>,
+    payloads: Vec<Payload>,
     /// Where the transaction that is being added begins, and its payload so far.
     start: usize,
     payload_bytes: usize,
@@ -57,7 +56,7 @@ impl Bodies {
     #[inline]
     pub fn put_payload(&mut self, unit: u64, seq: u64, data: Bytes) {
         self.payload_bytes += data.len();
-        self.payloads.push_back(Payload { before: self.encoded.len(), unit, seq, data });
+        self.payloads.push(Payload { before: self.encoded.len(), unit, seq, data });
     }
 
     #[inline]
@@ -72,12 +71,11 @@ impl Bodies {
     /// device block, its transaction, and its offset in `out`.
     pub fn move_to(&mut self, len: BodyLen, out: &mut [u8], mut logged: impl FnMut(u64, u64, usize)) {
         let (mut done, mut at) = (0, 0);
-        while let Some(Payload { before, unit, seq, data }) =
-            self.payloads.pop_front_if(|payload| payload.before <= len.encoded)
-        {
+        let count = self.payloads.partition_point(|payload| payload.before <= len.encoded);
+        for &Payload { before, unit, seq, ref data } in &self.payloads[..count] {
             let (mutations, rest) = out[at..].split_at_mut(before - done);
             mutations.copy_from_slice(&self.encoded[done..before]);
-            rest[..data.len()].copy_from_slice(&data);
+            rest[..data.len()].copy_from_slice(data);
             (done, at) = (before, at + mutations.len());
             for unit in unit..unit + data.len() as u64 / BLOCK_BYTES {
                 logged(unit, seq, at);
@@ -85,6 +83,7 @@ impl Bodies {
             }
         }
         out[at..].copy_from_slice(&self.encoded[done..len.encoded]);
+        self.payloads.drain(..count);
         self.encoded.drain(..len.encoded);
         self.encoded.shrink_to(KEPT_BYTES.max(2 * self.encoded.len()));
         self.payloads.iter_mut().for_each(|payload| payload.before -= len.encoded);

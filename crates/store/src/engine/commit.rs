@@ -111,11 +111,11 @@ impl<D: Device> Engine<D> {
             }
             let first = &mut self.queue[0];
             let (token, payload_bytes, mut attempts) =
-                (first.token, first.payload_bytes, std::mem::take(&mut first.attempts));
+                (first.token, first.payload_bytes, first.attempts.take().unwrap_or_default());
             let result = self.attempt(&mut attempts, |engine| {
                 engine.state.plan(engine.queue[0].change.generalize(), most)
             });
-            self.queue[0].attempts = attempts;
+            self.queue[0].attempts = Some(attempts);
             let Some(result) = result else { return self.look_ahead() };
             let plan = match result {
                 Ok(plan) => plan,

@@ -167,7 +167,8 @@ struct Queued {
     token: u64,
     change: Change,
     payload_bytes: usize,
-    attempts: Attempts,
+    /// `None` before the first one.
+    attempts: Option<Attempts>,
     /// Whether [`Engine::look_ahead`] is done with it.
     is_prefetched: bool,
 }
@@ -270,13 +271,7 @@ impl<D: Device> Engine<D> {
             return Err(SubmitError::Busy);
         }
         self.queue_bytes += payload_bytes;
-        self.queue.push_back(Queued {
-            token,
-            change,
-            payload_bytes,
-            attempts: Attempts::default(),
-            is_prefetched: false,
-        });
+        self.queue.push_back(Queued { token, change, payload_bytes, attempts: None, is_prefetched: false });
         self.is_resting = false;
         Ok(())
     }

@@ -25,7 +25,7 @@ struct Change {
 #[derive(Debug, Default)]
 pub struct Unstable {
     /// Most are durable before they would move to `older`.
-    newest: VecDeque<Change>,
+    newest: Vec<Change>,
     older: VecDeque<(u64, Bytes)>,
     older_blocks: FxHashMap<Bytes, VecDeque<Range<u64>>>,
 }
@@ -35,16 +35,16 @@ fn blocks_of(bytes: Range<u64>) -> Range<u64> {
 }
 
 impl Unstable {
-    #[inline]
+    #[inline(always)]
     pub fn insert(&mut self, key: Bytes, seq: u64, bytes: Range<u64>) {
         if self.newest.len() == NEWEST_MAX {
             self.index_oldest();
         }
-        self.newest.push_back(Change { seq, key, blocks: blocks_of(bytes) });
+        self.newest.push(Change { seq, key, blocks: blocks_of(bytes) });
     }
 
     fn index_oldest(&mut self) {
-        let Some(Change { seq, key, blocks }) = self.newest.pop_front() else { return };
+        let Change { seq, key, blocks } = self.newest.remove(0);
         self.older_blocks.entry(key.clone()).or_default().push_back(blocks);
         self.older.push_back((seq, key));
     }
@@ -70,7 +70,7 @@ impl Unstable {
                 }
             }
         }
-        while self.newest.pop_front_if(|change| change.seq <= seq).is_some() {}
+        self.newest.drain(..self.newest.partition_point(|change| change.seq <= seq));
     }
 
     pub fn is_empty(&self) -> bool {

@@ -113,9 +113,11 @@ pub trait Put {
     fn put_u32(&mut self, value: u32);
     /// Appends a 64-bit integer.
     fn put_u64(&mut self, value: u64);
+    /// Appends bytes without their length.
+    fn put_raw(&mut self, value: &[u8]);
     /// Appends a 32-bit length and the bytes.
     fn put_bytes(&mut self, value: &[u8]);
-    /// Appends fields of fixed length, at most 64 bytes together, with one check of the capacity.
+    /// Appends fields with one check of the capacity.
     fn put_fields<const N: usize>(&mut self, fields: [&[u8]; N]);
 }
 
@@ -135,19 +137,29 @@ impl Put for Vec<u8> {
         self.extend_from_slice(&value.to_le_bytes());
     }
 
-    #[inline]
-    fn put_bytes(&mut self, value: &[u8]) {
-        self.put_u32(value.len() as u32);
-        self.extend_from_slice(value);
+    #[inline(always)]
+    fn put_raw(&mut self, value: &[u8]) {
+        self.put_fields([value]);
     }
 
     #[inline(always)]
+    fn put_bytes(&mut self, value: &[u8]) {
+        self.put_fields([&len_field(value.len()), value]);
+    }
+
+    /// `extend_from_slice` would stay a call in large functions, which doubles its instructions.
+    #[inline(always)]
     fn put_fields<const N: usize>(&mut self, fields: [&[u8]; N]) {
-        let (mut all, mut len) = ([0; 64], 0);
-        for field in fields {
-            all[len..len + field.len()].copy_from_slice(field);
-            len += field.len();
+        let len: usize = fields.iter().map(|field| field.len()).sum();
+        self.reserve(len);
+        let mut end = self.as_mut_ptr().wrapping_add(self.len());
+        // SAFETY: there is capacity for all fields, which do not borrow from `self`. Each byte is written before it counts.
+        unsafe {
+            for field in fields {
+                end.copy_from_nonoverlapping(field.as_ptr(), field.len());
+                end = end.add(field.len());
+            }
+            self.set_len(self.len() + len);
         }
-        self.extend_from_slice(&all[..len]);
     }
 }

@@ -84,7 +84,7 @@ impl Extents {
     }
 
     /// The extents that end after a place.
-    #[inline]
+    #[inline(always)]
     fn after(&self, place: usize) -> &[Extent] {
         &self.0[self.0.partition_point(|extent| usize::from(extent.end) <= place)..]
     }

@@ -52,8 +52,7 @@ impl JournalHead {
 #[inline(always)]
 pub fn put_entries(entries: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
     if let [entry] = entries {
-        out.put_fields([&len_field(1), &len_field(entry.as_ref().len())]);
-        return out.extend_from_slice(entry.as_ref());
+        return out.put_fields([&len_field(1), &len_field(entry.as_ref().len()), entry.as_ref()]);
     }
     out.put_u32(entries.len() as u32);
     for entry in entries {

@@ -248,8 +248,7 @@ impl Mutation {
 /// Appends a [`Mutation::PutHead`].
 #[inline(always)]
 pub(crate) fn put_head(out: &mut Vec<u8>, key: &[u8], head: &Head) {
-    out.put_fields([&[3], &len_field(key.len())]);
-    out.extend_from_slice(key);
+    out.put_fields([&[3], &len_field(key.len()), key]);
     head.encode_with_len(out);
 }
 
@@ -279,8 +278,8 @@ pub(crate) fn put_journal(
         &pg_field(pg),
         numbers.map(u64::to_le_bytes).as_flattened(),
         &len_field(header.len()),
+        header,
     ]);
-    out.extend_from_slice(header);
     put_entries(entries, out);
 }
 

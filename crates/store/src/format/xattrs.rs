@@ -1,7 +1,7 @@
 //! Extended attributes of an object, kept as they are encoded. Almost every change sets one or two of them, and
 //! copies all others.
 
-use super::codec::{Malformed, Put, Reader};
+use super::codec::{Malformed, Put, Reader, len_field};
 use crate::limits::{XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -76,16 +76,33 @@ impl Xattrs {
 
     /// Positions of the values of two attributes in the encoded form, if they have these lengths. The names must be in
     /// order.
-    #[inline]
-    pub(crate) fn places_for(&self, [first, second]: [(&str, usize); 2]) -> Option<[usize; 2]> {
+    #[inline(always)]
+    pub(crate) fn places_for(&self, wanted: [(&str, usize); 2]) -> Option<[usize; 2]> {
+        /// Lengths of a name of two bytes and of its value, with that name.
+        const HEAD_BYTES: usize = 10;
+        let is_at = |at: usize, (name, len): (&str, usize)| match self
+            .encoded
+            .get(at..)
+            .and_then(<[u8]>::first_chunk::<HEAD_BYTES>)
+        {
+            Some(&[2, 0, 0, 0, a, b, ref own_len @ ..]) => {
+                name.as_bytes() == [a, b] && *own_len == len_field(len)
+            }
+            _ => false,
+        };
+        // Most objects have no others before them.
+        let second = HEAD_BYTES + wanted[0].1;
+        if is_at(0, wanted[0]) && is_at(second, wanted[1]) {
+            return Some([HEAD_BYTES, second + HEAD_BYTES]);
+        }
+        self.search_places(wanted)
+    }
+
+    #[inline(never)]
+    fn search_places(&self, [first, second]: [(&str, usize); 2]) -> Option<[usize; 2]> {
         let mut all = self.iter();
         let mut place = |(name, len): (&str, usize)| {
-            // The usual names are too short for a call of `memcmp`.
-            let is_name = |own: &[u8]| match (own.as_array::<2>(), name.as_bytes().as_array()) {
-                (Some(own), Some(name)) => own == name,
-                _ => own == name.as_bytes(),
-            };
-            let (_, value) = all.find(|(own, _)| is_name(own))?;
+            let (_, value) = all.find(|(own, _)| *own == name.as_bytes())?;
             (value.len() == len).then(|| value.as_ptr().addr() - self.encoded.as_ptr().addr())
         };
         Some([place(first)?, place(second)?])
@@ -111,8 +128,7 @@ impl Xattrs {
     /// Appends number and attributes.
     #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u32(self.count);
-        out.extend_from_slice(&self.encoded);
+        out.put_fields([&self.count.to_le_bytes(), &self.encoded]);
     }
 
     /// Reads what [`Self::encode`] has written.

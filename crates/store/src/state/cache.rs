@@ -128,22 +128,34 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         is_key: impl Fn(&K) -> bool,
         search: impl FnOnce(&BTreeMap<K, usize>) -> Option<&usize>,
     ) -> Option<(usize, &K, &Arc<V>)> {
-        if self.hints.len() <= HINTS_PER_ENTRY * self.entries.len() {
-            self.hints = vec![[0; 2]; (HINTS_PER_ENTRY * self.entries.len() + 1).next_power_of_two()];
-        }
-        let at = (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize & (self.hints.len() - 1);
-        let hints = &mut self.hints[at];
-        if !self.entries.get(hints[0] as usize).is_some_and(
-            #[inline(always)]
-            |entry| is_key(&entry.key),
-        ) {
-            let is_second = self.entries.get(hints[1] as usize).is_some_and(|entry| is_key(&entry.key));
-            *hints = [if is_second { hints[1] } else { *search(&self.places)? as u32 }, hints[0]];
-        }
-        let place = hints[0] as usize;
+        let mixed = (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize;
+        let hint =
+            self.hints.get(mixed & self.hints.len().wrapping_sub(1)).map_or(0, |hints| hints[0] as usize);
+        let place = match self.entries.get(hint) {
+            Some(entry) if is_key(&entry.key) => hint,
+            _ => self.guess_again(mixed, is_key, search)?,
+        };
         let entry = &mut self.entries[place];
         entry.touch(&mut self.uses);
         Some((place, &entry.key, entry.value.as_ref()?))
+    }
+
+    #[inline(never)]
+    fn guess_again(
+        &mut self,
+        mixed: usize,
+        is_key: impl Fn(&K) -> bool,
+        search: impl FnOnce(&BTreeMap<K, usize>) -> Option<&usize>,
+    ) -> Option<usize> {
+        if self.hints.len() <= HINTS_PER_ENTRY * self.entries.len() {
+            self.hints = vec![[0; 2]; (HINTS_PER_ENTRY * self.entries.len() + 1).next_power_of_two()];
+        }
+        let at = mixed & (self.hints.len() - 1);
+        let [first, second] = self.hints[at];
+        let is_second = self.entries.get(second as usize).is_some_and(|entry| is_key(&entry.key));
+        let place = if is_second { second } else { *search(&self.places)? as u32 };
+        self.hints[at] = [place, first];
+        Some(place as usize)
     }
 
     /// Returns the value like [`Self::get`], but removes it from the cache, so that it can be changed in

@@ -55,12 +55,14 @@ impl Page {
             self.newer.push(new);
             return true;
         }
-        let found = self.newer.binary_search_by_key(&new.place, |newer| newer.place);
-        match found {
-            Ok(at) => self.newer[at] = new,
-            Err(at) => self.newer.insert(at, new),
+        let at = self.newer.partition_point(|newer| newer.place < new.place);
+        let is_new = self.newer[at].place != new.place;
+        if is_new {
+            self.newer.insert(at, new);
+        } else {
+            self.newer[at] = new;
         }
-        found.is_err()
+        is_new
     }
 
     #[inline]

@@ -5,6 +5,7 @@
 use super::{JournalEntries, Misfit, State};
 use crate::error::{Damage, StoreError};
 use crate::fast_write::JournalAppend;
+use crate::format::codec::Put;
 use crate::format::journal::JournalHead;
 use crate::index::JournalBatch;
 use crate::txn::JournalChange;
@@ -62,7 +63,7 @@ impl Journal {
         let key_bytes = if continues && bytes < 4096 { 0 } else { 64 };
         let added = key_bytes + bytes - header.len().min(self.header.len());
         self.header.clear();
-        self.header.extend_from_slice(header);
+        self.header.put_raw(header);
         (self.range, self.is_changed) = (range, true);
         added as u64
     }

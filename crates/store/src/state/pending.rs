@@ -14,7 +14,6 @@ use crate::format::evicted;
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::ops::Range;
 
@@ -49,8 +48,9 @@ pub struct Pending {
     cut: Option<u64>,
     /// Number of blocks that the running checkpoint waits for, until they are written.
     needed: usize,
-    /// Those of them that may still need a write, in order.
-    queue: VecDeque<u64>,
+    /// Those of them that may still need a write, the next one last, and those that could not be written in their turn.
+    queue: Vec<u64>,
+    deferred: Vec<u64>,
     /// Blocks that background write-back visits in this round, the next one last.
     sweep: Vec<u64>,
     /// Frames of the versions that were last chosen for a write.
@@ -184,8 +184,9 @@ impl Pending {
             block.needed = true;
             units.push(*unit);
         }
-        units.sort_unstable();
-        (self.needed, self.queue) = (units.len(), units.into());
+        sort_descending(&mut units);
+        (self.needed, self.queue) = (units.len(), units);
+        self.deferred.clear();
     }
 
     /// Ends the checkpoint, after its index is durable.
@@ -202,25 +203,36 @@ impl Pending {
     /// transactions must be durable, that is at most `durable`. They count as being written.
     #[inline(always)]
     pub fn next_for_checkpoint(&mut self, most: usize, durable: u64) -> Range<u64> {
-        let (newest, mut run, mut left) = (durable.min(self.cut.unwrap_or(0)), 0..0, self.queue.len());
+        let newest = durable.min(self.cut.unwrap_or(0));
+        let run = self.next_of_queue(most, newest);
+        if run.is_empty() && self.queue.is_empty() { self.next_of_deferred(most, newest) } else { run }
+    }
+
+    #[inline(never)]
+    fn next_of_deferred(&mut self, most: usize, newest: u64) -> Range<u64> {
+        self.queue.extend(self.deferred.drain(..).rev());
+        self.next_of_queue(most, newest)
+    }
+
+    #[inline(always)]
+    fn next_of_queue(&mut self, most: usize, newest: u64) -> Range<u64> {
+        let (mut end, mut count) = (0, 0);
         self.due.clear();
-        while left > 0
-            && self.due.len() < most
-            && let Some(unit) = self.queue.pop_front_if(|unit| run.is_empty() || *unit == run.end)
+        while count < most
+            && let Some(unit) = self.queue.pop_if(|unit| count == 0 || *unit == end)
         {
-            left -= 1;
             // Background write-back may have written it already.
             let Some(block) = self.blocks.get_mut(&unit).filter(|block| block.needed) else { continue };
             match block.begin_write(newest) {
                 Some(frame) => {
-                    run = unit - self.due.len() as u64..unit + 1;
                     self.due.push(frame);
+                    (end, count) = (unit + 1, count + 1);
                 }
                 // An older version is in flight, or the log is not durable that far.
-                None => self.queue.push_back(unit),
+                None => self.deferred.push(unit),
             }
         }
-        run
+        end - count as u64..end
     }
 
     /// As [`Self::next_for_checkpoint`], for any blocks. It goes through them in rounds, in the order of the device.
@@ -231,7 +243,7 @@ impl Pending {
             if self.sweep.is_empty() {
                 let writable = self.blocks.iter().filter(|(_, block)| block.writable(durable).is_some());
                 self.sweep.extend(writable.map(|(unit, _)| unit));
-                self.sweep.sort_unstable_by(|a, b| b.cmp(a));
+                sort_descending(&mut self.sweep);
             }
             if self.sweep.is_empty() {
                 break;
@@ -346,6 +358,27 @@ impl Block {
     }
 }
 
+/// A radix sort, which takes a third of the instructions of `sort_unstable` for thousands of blocks.
+fn sort_descending(units: &mut Vec<u64>) {
+    const BITS: u32 = 11;
+    if units.len() < 1 << BITS {
+        return units.sort_unstable_by(|a, b| b.cmp(a));
+    }
+    let used_bits = u64::BITS - units.iter().fold(0, |all, unit| all | unit).leading_zeros();
+    let mut sorted = vec![0; units.len()];
+    for shift in (0..used_bits).step_by(BITS as usize) {
+        let digit = |unit: u64| (!unit >> shift) as usize % (1 << BITS);
+        let mut places = [0_u32; 1 << BITS];
+        units.iter().for_each(|unit| places[digit(*unit)] += 1);
+        places.iter_mut().fold(0, |start, place| start + std::mem::replace(place, start));
+        for &unit in units.iter() {
+            sorted[places[digit(unit)] as usize] = unit;
+            places[digit(unit)] += 1;
+        }
+        std::mem::swap(units, &mut sorted);
+    }
+}
+
 /// Retires the current version of a block. Returns it if it is no longer needed.
 fn retire(block: &mut Block, cut: Option<u64>) -> Option<Version> {
     let version = block.current.take()?;
@@ -382,6 +415,20 @@ mod tests {
         pending.written(7);
         assert!(pending.is_checkpoint_in_place() && pending.blocks.is_empty());
         assert_eq!(pending.bytes(), 0);
+    }
+
+    #[test]
+    fn any_number_of_units_is_sorted() {
+        let mut rng = crate::device::sim::SplitMix64::new(1);
+        for (count, end) in
+            [(0, 1), (100, 1 << 20), (3000, 1), (3000, 1 << 11), (5000, 1 << 31), (5000, u64::MAX)]
+        {
+            let mut units = Vec::from_iter((0..count).map(|_| rng.below(end)));
+            let mut expected = units.clone();
+            expected.sort_by(|a, b| b.cmp(a));
+            sort_descending(&mut units);
+            assert_eq!(units, expected);
+        }
     }
 
     #[test]

@@ -3,11 +3,12 @@
 use crate::core::Amount;
 use crate::core::space::credit::Price;
 use crate::object::{FAST_WRITE_LEN, Info, fast_write};
+use crate::persist::JournalValues;
 use bytes::Bytes;
 use cairn_coding::Coded;
 use cairn_pg::{
-    Body, DirtyRange, EntryKind, LogChange, LogEntry, Message, ObjectKey, Order, PersistToken, PgInfo,
-    PgTransaction, StoreChange,
+    Body, DirtyRange, EntryKind, LogChange, LogEntry, Message, ObjectKey, Order, PersistToken, PgTransaction,
+    StoreChange, Version,
 };
 use cairn_store::{RecordSize, shard_copy_bytes};
 use cairn_types::{ObjectId, PgId, SnapId};
@@ -178,11 +179,12 @@ impl WriteHeader {
 pub struct LoggedWrite {
     /// See [`PgTransaction::token`].
     pub token: PersistToken,
-    /// Info of the group after the write.
-    pub pg_info: PgInfo,
-    /// Entry to append to the log.
-    pub entry: LogEntry,
-    /// Byte offset in the entry's object.
+    pub pgid: PgId,
+    pub version: Version,
+    pub object: ObjectKey,
+    /// Info of the group after the write, and the entry to append to the log. To copy both would cost more.
+    pub journal: JournalValues,
+    /// Byte offset in the object.
     pub offset: u64,
     pub data: Segment,
     /// Info of the object after the write.
@@ -192,7 +194,8 @@ pub struct LoggedWrite {
 }
 
 impl From<LoggedWrite> for PgTransaction {
-    fn from(LoggedWrite { token, pg_info, entry, offset, data, info, coded }: LoggedWrite) -> PgTransaction {
+    fn from(LoggedWrite { token, journal, offset, data, info, coded, .. }: LoggedWrite) -> PgTransaction {
+        let (pg_info, entry) = journal.decode();
         let objects = [(entry.object.clone(), Some(entry.version))].into();
         PgTransaction {
             token,

@@ -10,6 +10,7 @@ use crate::core::space::admission::is_marked_full;
 use crate::core::space::credit::Price;
 use crate::core::{Effect, Osd, PeerMessage};
 use crate::object::{Info, ObjectState, merged_by_write};
+use crate::persist::JournalValues;
 use cairn_coding::Coded;
 use cairn_pg::{Canary, ClientOp, DirtyRange, LogEntry, ObjectKey, Order, PersistToken};
 use cairn_pg::{Stored, Version};
@@ -125,12 +126,14 @@ impl HostedPg {
     fn logged(
         &mut self,
         header: &WriteHeader,
-        (entry, token): (LogEntry, PersistToken),
+        token: PersistToken,
         (data, coded): (Segment, Option<Arc<Coded>>),
     ) -> LoggedWrite {
-        self.will_change(token, entry.object.clone());
-        let (pg_info, offset, info) = (self.pg.info().clone(), header.offset, header.info);
-        LoggedWrite { token, pg_info, entry, offset, data, info, coded }
+        let entry = self.pg.log().iter().next_back().expect("it was just logged");
+        let (object, journal) = (entry.object.clone(), JournalValues::of(self.pg.info(), entry));
+        self.will_change(token, object.clone());
+        let WriteHeader { pgid, order: Order { version, .. }, offset, info, .. } = *header;
+        LoggedWrite { token, pgid, version, object, journal, offset, data, info, coded }
     }
 }
 
@@ -176,17 +179,24 @@ impl Osd {
 
         // Log, send and store. Nothing has changed before.
         let entry = group.entry_of(&header, op.object.clone(), data);
-        let token = group.pg.log_fast_write(ordered.id, &entry);
+        let token = group.pg.log_fast_write(ordered.id, entry);
         for &osd in group.pg.fast_replicas() {
-            let make = |seq| PeerMessage::Write { seq, header, data: data.clone(), coded: coded.clone() };
-            self.peers.send_made(self.now.steady, osd, (make, price), map, &mut self.out);
+            self.peers.send_made(
+                self.now.steady,
+                osd,
+                price,
+                map,
+                &mut self.out,
+                #[inline(always)]
+                |seq| PeerMessage::Write { seq, header, data: data.clone(), coded: coded.clone() },
+            );
         }
         // The next write of the object goes by the cache, and need not wait for this one.
         if !Canary::StaleHandle.is_on() {
             (state.version, state.size, state.info) = (order.version, header.size_after(data), info);
             state.coded.clone_from(&coded);
         }
-        let write = group.logged(&header, (entry, token), (data.clone(), coded));
+        let write = group.logged(&header, token, (data.clone(), coded));
         op.answer = Some(Answer { remembered, data: Payload::none() });
         self.store_fast_write(write, price);
         Ok(())
@@ -207,10 +217,10 @@ impl Osd {
             return self.deliver(Incoming { from, pgid: header.pgid, message });
         };
         let entry = group.entry_of(header, object, &data);
-        let token = group.pg.log_replicated_write(from, &header.order, &entry);
-        let write = group.logged(header, (entry, token), (data, coded));
+        let token = group.pg.log_replicated_write(from, &header.order, entry);
+        let write = group.logged(header, token, (data, coded));
         self.heard_of_client();
-        self.cache.remove(header.pgid, &write.entry.object);
+        self.cache.remove(header.pgid, &write.object);
         self.store_fast_write(write, price);
     }
 

@@ -133,7 +133,7 @@ impl Sender {
             PeerMessage::Shelf { message, .. } => message.lane(),
             _ => Lane::Client,
         };
-        self.transmit(lane, |seq| numbered(&message, seq), price, out).push_back((message, price));
+        self.transmit(lane, &|seq| numbered(&message, seq), price, out).push_back((message, price));
     }
 
     /// Sends on the client lane. To make a large message twice costs less than to move and copy it.
@@ -147,7 +147,7 @@ impl Sender {
     fn transmit(
         &mut self,
         lane: Lane,
-        make: impl FnOnce(u64) -> PeerMessage,
+        make: &impl Fn(u64) -> PeerMessage,
         price: Price,
         out: &mut Vec<Effect>,
     ) -> &mut VecDeque<(PeerMessage, Price)> {
@@ -157,7 +157,7 @@ impl Sender {
             out.push(Effect::Send {
                 conn,
                 lane,
-                message: make(outbox.acked + outbox.messages.len() as u64 + 1),
+                message: (*make)(outbox.acked + outbox.messages.len() as u64 + 1),
             });
         }
         &mut outbox.messages

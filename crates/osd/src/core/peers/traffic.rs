@@ -63,9 +63,10 @@ impl Peers {
         &mut self,
         now: Steady,
         to: OsdId,
-        (make, price): (impl Fn(u64) -> PeerMessage, Price),
+        price: Price,
         map: &OsdMap,
         out: &mut Vec<Effect>,
+        make: impl Fn(u64) -> PeerMessage,
     ) {
         self.use_link(
             now,
@@ -113,7 +114,7 @@ impl Peers {
         for part in all.chunk_by(|a, b| a.0 == b.0).flat_map(|part| part.chunks(Durable::COUNT_MAX)) {
             let make =
                 |seq| PeerMessage::Durable { seq, writes: part.iter().map(|(_, write)| *write).collect() };
-            self.send_made(now, part[0].0, (make, Price::default()), map, out);
+            self.send_made(now, part[0].0, Price::default(), map, out, make);
         }
         all.clear();
         self.durable = all;
