@@ -332,6 +332,8 @@ pub enum Event {
     Reserved(Reservation),
     /// This OSD has no space for more objects: the slot is refused or revoked.
     ReservationRefused(Reservation),
+    /// Beside this group, so many others are backfilled to this OSD now.
+    BackfillRivals(u8),
     /// Time has passed.
     Tick,
     /// Change the limit of objects recovered at once (at least 1).

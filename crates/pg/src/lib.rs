@@ -278,6 +278,7 @@ impl Core for Pg {
             }
             Event::Reserved(reservation) => self.on_reserved(reservation),
             Event::ReservationRefused(reservation) => self.on_reservation_refused(reservation),
+            Event::BackfillRivals(rivals) => self.on_backfill_rivals(rivals),
             Event::Counted(page) => self.on_counted(page),
             Event::Tick => self.on_tick(),
             Event::SetRecoveryLimit(limit) => {
@@ -648,7 +649,7 @@ impl Pg {
                 Body::DeltaRefused(RefusedDelta { object, version, next }) => {
                     self.on_push_reply(from, &object, version, next, false);
                 }
-                Body::SlotGranted { kind, round } => self.on_slot_granted(from, kind, round),
+                Body::SlotGranted { kind, round, rivals } => self.on_slot_granted(from, kind, round, rivals),
                 Body::SlotRefused { kind, round } => self.on_slot_refused(from, kind, round),
                 Body::BackfillObjects { begin, end, objects } => {
                     self.on_backfill_objects(from, &begin, end, objects);
@@ -693,7 +694,7 @@ impl Pg {
                 }
                 Body::Push { object, version, piece } => self.on_piece(from, object, version, piece),
                 Body::ReserveSlot { kind, priority, round } => {
-                    self.on_reserve_slot(from, kind, priority, round);
+                    self.on_reserve_slot(kind, priority, round);
                 }
                 Body::ReleaseSlot { kind } => self.on_release_slot(kind),
                 Body::BackfillScan { begin, end } => self.on_backfill_scan(begin, end),

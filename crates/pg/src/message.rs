@@ -119,8 +119,14 @@ pub enum Body {
     /// From the primary to a copy: requests a slot for sending objects. Repeated as long as the slot is
     /// needed. The answer follows when the copy's OSD has a free slot, or has no space.
     ReserveSlot { kind: SlotKind, priority: SlotPriority, round: u32 },
-    /// To the primary: the slot is granted.
-    SlotGranted { kind: SlotKind, round: u32 },
+    /// To the primary: the slot is granted. Repeated when `rivals` changes.
+    SlotGranted {
+        kind: SlotKind,
+        round: u32,
+        /// Number of other groups that are backfilled to the copy's OSD.
+        #[serde(default, with = "Since::<4>")]
+        rivals: u8,
+    },
     /// To the primary: the slot is refused or revoked for lack of space.
     SlotRefused { kind: SlotKind, round: u32 },
     /// From the primary to a copy: releases the slot.

@@ -15,6 +15,7 @@ use crate::message::Body;
 use crate::state::State;
 use cairn_core::Steady;
 use cairn_types::OsdId;
+use std::collections::BTreeMap;
 
 /// Slots of a group: those requested as primary, and those held on this OSD for another primary.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +24,8 @@ pub(crate) struct Slots {
     backfill: SlotRequest,
     /// Slots held here for the primary on another OSD.
     for_primary: [Option<Lent>; 2],
+    /// Number of other groups that are backfilled to this OSD.
+    rivals_here: u8,
     /// Number of the latest request, used to recognise answers to earlier ones.
     round: u32,
     is_timer_armed: bool,
@@ -36,6 +39,8 @@ struct SlotRequest {
     priority: SlotPriority,
     /// Copies that have to grant a slot, in order.
     others: Vec<OsdId>,
+    /// The rivals that each of them has last reported.
+    rivals: BTreeMap<OsdId, u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -140,7 +145,8 @@ impl Pg {
         }
         self.slots.round += 1;
         let round = self.slots.round;
-        *self.slots.request(kind) = SlotRequest { stage: Stage::Local, round, priority, others };
+        *self.slots.request(kind) =
+            SlotRequest { stage: Stage::Local, round, priority, others, rivals: BTreeMap::new() };
         self.out.push(Effect::Reserve { reservation: Reservation::local(kind), priority });
         self.arm_slot_timer();
         false
@@ -170,10 +176,7 @@ impl Pg {
             }
         } else if let Some(lent) = self.slots.lent(kind) {
             lent.is_granted = true;
-            let round = lent.round;
-            if let Some(primary) = self.primary() {
-                self.send(primary, Body::SlotGranted { kind, round });
-            }
+            self.confirm_slot(kind);
         }
         self.work();
     }
@@ -203,14 +206,22 @@ impl Pg {
         }
     }
 
-    pub(crate) fn on_slot_granted(&mut self, from: OsdId, kind: SlotKind, round: u32) {
+    pub(crate) fn on_slot_granted(&mut self, from: OsdId, kind: SlotKind, round: u32, rivals: u8) {
         let request = self.slots.request(kind);
+        if request.round != round || !request.others.contains(&from) {
+            return;
+        }
+        request.rivals.insert(from, rivals);
         if let Stage::Others(granted) = request.stage
-            && request.round == round
             && request.others.get(granted) == Some(&from)
         {
             self.ask_next_copy(kind, granted + 1);
         }
+    }
+
+    /// Number of other groups with which this one shares the target of its backfill.
+    pub fn backfill_rivals(&self) -> u8 {
+        self.slots.backfill.rivals.values().copied().max().unwrap_or(0)
     }
 
     pub(crate) fn on_slot_refused(&mut self, from: OsdId, kind: SlotKind, round: u32) {
@@ -234,13 +245,23 @@ impl Pg {
 
     // Copy's side.
 
-    pub(crate) fn on_reserve_slot(
-        &mut self,
-        from: OsdId,
-        kind: SlotKind,
-        priority: SlotPriority,
-        round: u32,
-    ) {
+    /// Tells the primary that it has the slot, if it has.
+    fn confirm_slot(&mut self, kind: SlotKind) {
+        if let Some(Lent { round, is_granted: true, .. }) = *self.slots.lent(kind)
+            && let Some(primary) = self.primary()
+        {
+            let rivals = if kind == SlotKind::Backfill { self.slots.rivals_here } else { 0 };
+            self.send(primary, Body::SlotGranted { kind, round, rivals });
+        }
+    }
+
+    pub(crate) fn on_backfill_rivals(&mut self, rivals: u8) {
+        if std::mem::replace(&mut self.slots.rivals_here, rivals) != rivals {
+            self.confirm_slot(SlotKind::Backfill);
+        }
+    }
+
+    pub(crate) fn on_reserve_slot(&mut self, kind: SlotKind, priority: SlotPriority, round: u32) {
         if self.state != State::ReplicaActive {
             return;
         }
@@ -250,7 +271,7 @@ impl Pg {
         *lent = Some(Lent { round, is_granted, heard_at });
         if is_granted {
             // The first answer may have been lost.
-            self.send(from, Body::SlotGranted { kind, round });
+            self.confirm_slot(kind);
         } else {
             self.out.push(Effect::Reserve { reservation: Reservation::remote(kind), priority });
         }
@@ -277,7 +298,7 @@ impl Pg {
     pub(crate) fn on_slot_timer(&mut self) {
         self.slots.is_timer_armed = false;
         for kind in SlotKind::ALL {
-            let SlotRequest { stage, round, priority, ref others } = *self.slots.request(kind);
+            let SlotRequest { stage, round, priority, ref others, .. } = *self.slots.request(kind);
             let asked = match stage {
                 Stage::Others(granted) => granted + 1,
                 Stage::Held => others.len(),

@@ -69,6 +69,8 @@ pub struct Config {
     /// Limit of groups that backfill from this OSD, and of groups that are backfilled to it. Ceph's value,
     /// which leaves most of the disk to clients.
     pub backfills_max: usize,
+    /// Limit of groups that are backfilled to this OSD if they lack a copy. A disk takes more than one sender gives.
+    pub restores_max: usize,
     /// Limit of groups that recover by log from this OSD, and of groups here that receive missing objects.
     /// Each moves two objects at a time, which makes ten: Ceph's value for flash. The objects stay in memory
     /// until their copies have them.
@@ -137,6 +139,7 @@ impl Default for Config {
             ack_every: 64,
             ack_delay_ms: 100,
             backfills_max: 1,
+            restores_max: 3,
             recoveries_max: 5,
             scrub_after_ms: 2 * DAY_MS,
             scrub_within_ms: 4 * DAY_MS,

@@ -6,8 +6,8 @@
 //! So clients have the disks, processors and networks for most of the time, however fast these are. An OSD
 //! that several others refill slows all of them down.
 //!
-//! An OSD receives only one backfill at a time, so nobody else fills the pauses of its sender. If that backfill
-//! restores a lost copy, a turn therefore has several pieces, and the pause is shorter.
+//! If a backfill restores a lost copy, a turn has several pieces, and the pause is shorter. The senders to one OSD
+//! know their number, and share the time that one alone would take.
 //!
 //! The map's [`RecoveryPriority`] sets the pauses. Whatever it says, a piece is moved at once if a client waits for it,
 //! if its group does not serve, or if its object has only one copy.
@@ -73,7 +73,7 @@ impl Pace {
 
 impl Osd {
     /// The pause after a turn beside clients, in percent of its time. Each primary's OSD pauses by itself, so 500 gives
-    /// three of them half of the time. Only one at a time `restores` a lost copy, so 150 leaves clients three fifths.
+    /// three of them half of the time. For the only one that `restores` a lost copy, 150 leaves clients three fifths.
     pub(super) fn pause_percent(&self, restores: bool) -> u64 {
         let priority = self.maps.current().map(|map| map.background.recovery).unwrap_or_default();
         match (priority, restores) {
@@ -142,10 +142,13 @@ impl Osd {
             let is_urgent =
                 group.pg.is_waited_for(&object) || !group.pg.is_serving() || group.pg.is_last_copy(&object);
             if has_clients && !is_urgent {
-                let restores = may_hurry && group.pg.is_restoring(&object);
+                let is_restoring = group.pg.is_restoring(&object);
+                let restores = may_hurry && is_restoring;
+                let senders = if is_restoring { 1 + u64::from(group.pg.backfill_rivals()) } else { 1 };
+                let pause_percent =
+                    self.pause_percent(restores).max((100 + self.pause_percent(true)) * senders - 100);
                 // A turn with several pieces would delay a client's slowest requests the most.
-                let (pause_percent, has_several) =
-                    (self.pause_percent(restores), restores && !spares_clients);
+                let has_several = restores && !spares_clients;
                 match &mut self.pace.turn {
                     None if now_us >= self.pace.rests_until_us => {
                         self.pace.turn = Some(Turn {

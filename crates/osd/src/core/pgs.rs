@@ -243,7 +243,24 @@ impl Osd {
                 }
             }
         }
+        if self.is_level_4() && !flags.has(OsdFlag::NoBackfill) {
+            self.grant_further_restores();
+        }
         !self.todo.is_empty()
+    }
+
+    /// Lets several primaries restore lost copies here. Each learns of the others, so that together they leave clients
+    /// the same share as one.
+    fn grant_further_restores(&mut self) {
+        let (what, restores_max) = (Reservation::RemoteBackfill, self.config.restores_max);
+        while let Some(pgid) = self.reserver.grant(what, restores_max, SlotPriority::Degraded) {
+            self.tell(pgid, PgEvent::Reserved(what));
+        }
+        let groups = self.reserver.backfilled_if_changed();
+        let rivals = u8::try_from(groups.len().saturating_sub(1)).unwrap_or(u8::MAX);
+        for pgid in groups {
+            self.tell(pgid, PgEvent::BackfillRivals(rivals));
+        }
     }
 
     /// Ends the backfills to this OSD whose rest would take it to `backfillfull`.

@@ -32,6 +32,8 @@ impl Slots {
 pub(super) struct Reserver {
     slots: BTreeMap<Reservation, Slots>,
     asked: u64,
+    /// The groups that were backfilled to this OSD when that was last asked.
+    backfilled: Vec<PgId>,
 }
 
 impl Reserver {
@@ -55,6 +57,17 @@ impl Reserver {
     pub fn held_up_to(&self, what: Reservation, most: SlotPriority) -> smallvec::SmallVec<PgId, 4> {
         let held = self.slots.get(&what).into_iter().flat_map(|slots| &slots.held);
         held.filter(|(_, own)| **own <= most).map(|(pgid, _)| *pgid).collect()
+    }
+
+    /// The groups that are backfilled to this OSD, or none if they are the same as at the last call.
+    pub fn backfilled_if_changed(&mut self) -> Vec<PgId> {
+        let held =
+            self.slots.get(&Reservation::RemoteBackfill).into_iter().flat_map(|slots| slots.held.keys());
+        if held.clone().eq(&self.backfilled) {
+            return Vec::new();
+        }
+        self.backfilled = held.copied().collect();
+        self.backfilled.clone()
     }
 
     /// Requests a slot for a group, or changes the priority of its request. [`Reserver::grant`] grants it.

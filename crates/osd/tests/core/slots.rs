@@ -114,3 +114,50 @@ fn without_recovery_only_what_a_client_asks_for_is_recovered() {
     world.change(|map| map.flags = map.flags.with(OsdFlag::NoRecover, false));
     world.check_copies();
 }
+
+/// The most groups that are backfilled to one OSD at the same time, after `change`.
+fn backfills_at_once(osd: OsdId, change: impl FnOnce(&mut World)) -> usize {
+    let mut world = World::new(25, 5);
+    (world.config.pg.log_min_entries, world.config.pg.log_max_entries) = (4, 4);
+    world.disk_bytes_per_ms = Some(4 << 10);
+    world.start_all();
+    change(&mut world);
+    let mut most = 0;
+    let is_done = world.run_until(60, |world| {
+        let fills = |group: &&PgStats| {
+            group.state.backfilling && group.up.contains(&osd) && !group.acting.contains(&osd)
+        };
+        most = most.max(groups(world).iter().filter(fills).count());
+        most > 0 && world.is_clean()
+    });
+    assert!(is_done, "{}", world.state());
+    world.check_copies();
+    most
+}
+
+fn write_much(world: &mut World) {
+    for n in 0..200 {
+        world.write(1, &format!("o{n}"), 0, &[7; 32 << 10]);
+    }
+}
+
+#[test]
+fn an_osd_gets_lost_copies_from_several_others_at_once() {
+    let osd = OsdId(4);
+    let restoring = backfills_at_once(osd, |world| {
+        world.kill(osd, 4);
+        assert!(world.run_until(5, |world| !world.map().is_up(osd)));
+        write_much(world);
+        world.start(osd);
+    });
+    let moving = backfills_at_once(osd, |world| {
+        let weigh = |world: &mut World, weight| {
+            world.change(|map| map.osds.get_mut(&osd).expect("an OSD").weight = weight);
+        };
+        weigh(world, Weight::ZERO);
+        assert!(world.run_until_clean(30), "{}", world.state());
+        write_much(world);
+        weigh(world, Weight::ONE);
+    });
+    assert_eq!((restoring, moving), (3, 1));
+}
