@@ -29,6 +29,10 @@ pub const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(50);
 /// Maximum delay before a failed connection attempt is repeated.
 pub const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(2);
 
+/// A connection to an OSD is closed when it was unused for between this time and twice as long. A new one costs the OSD
+/// as much as a few idle seconds.
+pub const IDLE_SESSION_MAX: Duration = Duration::from_secs(60);
+
 /// Time without a ping after which an OSD ends a watch, in milliseconds. RADOS's default.
 pub const WATCH_TIMEOUT_MS: u32 = 30_000;
 /// Time between two pings of a watch. Three may be lost.

@@ -89,6 +89,8 @@ pub struct Objecter<C> {
     /// Connections on which nothing has come yet. A reply on any other need not search for its session.
     silent: BTreeSet<ConnId>,
     last_conn: u64,
+    /// Time of the next search for idle sessions.
+    idle_check_due: Option<Steady>,
     stalls: BTreeMap<StallKey, Stall>,
     backoffs: Backoffs,
     /// Requests that were rejected and then got a new tid: from the new tid to the key in `ops`.
@@ -160,7 +162,7 @@ impl<C> Objecter<C> {
         });
         let sessions = self.sessions.values().filter_map(Session::wakeup);
         let watches = self.watches.values().filter_map(Watching::wakeup);
-        stalls.chain(sessions).chain(watches).min()
+        stalls.chain(sessions).chain(watches).chain(self.idle_check_due).min()
     }
 
     /// Creates a client without a map. `client` is its session number, `host` the host name that OSDs see.
@@ -180,6 +182,7 @@ impl<C> Objecter<C> {
             sessions: SortedMap::default(),
             silent: BTreeSet::new(),
             last_conn: 0,
+            idle_check_due: None,
             stalls: BTreeMap::new(),
             backoffs: Backoffs::default(),
             renumbered: BTreeMap::new(),
@@ -220,6 +223,7 @@ impl<C> Objecter<C> {
         self.release(|stall, now, _| matches!(stall, Stall::Until(until) if until <= now));
         self.retry_sessions();
         self.ping_watches();
+        self.close_idle_sessions();
     }
 
     fn take_maps(&mut self, full: Option<Box<OsdMap>>, increments: Vec<OsdMapIncremental>) {
@@ -281,6 +285,7 @@ impl<C> Objecter<C> {
         }
         self.ended = Some(why);
         self.stalls.clear();
+        self.idle_check_due = None;
         (self.deadline_due, self.local_reads, self.ordered) = (None, 0, 0);
         let error = self.end_error(why);
         for op in std::mem::take(&mut self.ops).into_values() {

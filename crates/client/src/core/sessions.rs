@@ -1,6 +1,6 @@
-//! Connections to OSDs: one for each OSD that is needed, reopened when it is lost.
+//! Connections to OSDs: one for each OSD that is needed, reopened when it is lost, closed when it is idle.
 
-use super::limits::{RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN};
+use super::limits::{IDLE_SESSION_MAX, RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN};
 use super::ops::State;
 use super::target::Target;
 use super::{ConnId, Effect, Objecter};
@@ -31,6 +31,8 @@ pub(super) struct Session {
     link: Link,
     /// Delay before the next attempt.
     delay: Duration,
+    /// Whether a request has asked for it since the last search for idle ones.
+    is_used: bool,
 }
 
 impl Session {
@@ -50,8 +52,11 @@ impl<C> Objecter<C> {
     /// Returns the connection to an OSD if it is open. Starts connecting if there is none.
     #[inline(always)]
     pub(super) fn session(&mut self, osd: OsdId, addr: EntityAddr) -> Option<ConnId> {
-        match self.sessions.get(&osd) {
-            Some(session) if session.addr == addr => session.is_open().then_some(session.conn),
+        match self.sessions.get_mut(&osd) {
+            Some(session) if session.addr == addr => {
+                session.is_used = true;
+                session.is_open().then_some(session.conn)
+            }
             _ => {
                 self.begin_session(osd, addr);
                 None
@@ -70,7 +75,7 @@ impl<C> Objecter<C> {
     fn connect(&mut self, osd: OsdId, addr: EntityAddr, delay: Duration) {
         self.last_conn += 1;
         let conn = ConnId(self.last_conn);
-        self.sessions.insert(osd, Session { addr, conn, link: Link::Connecting, delay });
+        self.sessions.insert(osd, Session { addr, conn, link: Link::Connecting, delay, is_used: true });
         self.effects.push(Effect::Connect { conn, osd, addr });
     }
 
@@ -97,6 +102,7 @@ impl<C> Objecter<C> {
             return;
         }
         session.link = Link::Open { has_received: false };
+        self.idle_check_due.get_or_insert(self.now.steady + IDLE_SESSION_MAX);
         let silent =
             self.sessions.values().filter(|session| session.link == Link::Open { has_received: false });
         self.silent = silent.map(|session| session.conn).collect();
@@ -122,7 +128,7 @@ impl<C> Objecter<C> {
         } else {
             let link = Link::Waiting { until: self.now.steady + delay };
             let delay = (2 * delay).min(RECONNECT_DELAY_MAX);
-            self.sessions.insert(osd, Session { addr, conn, link, delay });
+            self.sessions.insert(osd, Session { addr, conn, link, delay, is_used: true });
         }
         self.reroute_local_reads();
         self.end_backoffs_of(conn);
@@ -139,6 +145,28 @@ impl<C> Objecter<C> {
                 self.sessions.remove(&osd);
             }
         }
+    }
+
+    /// Each open connection costs its OSD sockets, memory and keep-alives, and most disks are idle most of the time.
+    pub(super) fn close_idle_sessions(&mut self) {
+        let now = self.now.steady;
+        if self.idle_check_due.take_if(|due| *due <= now).is_none() {
+            return;
+        }
+        let mut unused = Vec::new();
+        for (&osd, session) in self.sessions.iter_mut() {
+            if !std::mem::take(&mut session.is_used) && session.is_open() {
+                unused.push((osd, session.conn));
+            }
+        }
+        for (osd, conn) in unused {
+            if !self.is_needed(osd) {
+                self.sessions.remove(&osd);
+                self.effects.push(Effect::Disconnect(conn));
+                self.end_backoffs_of(conn);
+            }
+        }
+        self.idle_check_due = self.sessions.values().any(Session::is_open).then(|| now + IDLE_SESSION_MAX);
     }
 
     /// Closes connections to OSDs that, according to the map, are down or have another address.

@@ -125,8 +125,9 @@ impl Bench {
         self.answer(conn, request, ErrorCode::OK, results);
     }
 
+    /// The next wake-up, unless it is only for idle connections.
     fn wakeup_ms(&self) -> Option<u64> {
-        self.core.next_wakeup().map(|at| at.0 / 1_000)
+        self.core.next_wakeup().filter(|at| Some(*at) != self.core.idle_check_due).map(|at| at.0 / 1_000)
     }
 
     fn tick_to(&mut self, now_ms: u64) {
@@ -588,4 +589,37 @@ fn stopping_fails_all_pending_operations() {
     bench.submit(2, "a", None);
     bench.event(Event::Unwatch { cookie: 9, done: 3 });
     assert_eq!(bench.done, [1, 2, 3].map(|token| (token, Err(OpError::Closed))));
+}
+
+#[test]
+fn only_connections_that_nothing_needs_are_closed_when_idle() {
+    let mut bench = Bench::new();
+    for n in 0..20 {
+        bench.submit(n, &format!("o{n}"), None);
+    }
+    bench.connect_all();
+    let mut requests = bench.requests();
+    let (slow, unanswered) = requests.remove(0);
+    requests.iter().for_each(|(conn, request)| bench.answer_ok(*conn, request));
+    let pass_minutes = |bench: &mut Bench, minutes: u64| {
+        let end_ms = bench.now_ms + minutes * 60_000;
+        while let Some(at) = bench.core.next_wakeup().filter(|at| at.0 / 1_000 <= end_ms) {
+            bench.tick_to(at.0 / 1_000);
+        }
+        std::mem::take(&mut bench.news)
+    };
+    let closes_slow = format!("Disconnect({slow:?})");
+    assert_eq!(pass_minutes(&mut bench, 1), [""; 0], "all were used in that minute");
+    let closed = pass_minutes(&mut bench, 5);
+    assert!(closed.len() == 2 && !closed.contains(&closes_slow), "{closed:?}");
+
+    bench.answer_ok(slow, &unanswered);
+    assert_eq!(pass_minutes(&mut bench, 1), [closes_slow]);
+    assert_eq!(bench.core.next_wakeup(), None);
+
+    bench.submit(20, "o0", None);
+    bench.connect_all();
+    let (conn, request) = bench.request();
+    bench.answer_ok(conn, &request);
+    assert!(bench.done.len() == 21 && bench.done.iter().all(|(_, result)| result.is_ok()));
 }
