@@ -82,6 +82,7 @@ impl Client {
         // OSDs identify the client by its session number, which also appears in the blocklist, in locks and
         // in watches.
         config.incarnation = session;
+        config.helpers = cairn_net::Helpers::for_this_machine();
         let host = config.host.clone();
         let endpoint = Arc::new(Endpoint::bind(config).await?);
         let (maps, map_batches) = mpsc::channel(MAP_BATCHES_MAX);

@@ -15,14 +15,14 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    pub(crate) fn start() -> io::Result<Background> {
+    pub(crate) fn start(name: &str) -> io::Result<Background> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel::<()>();
         let run = move || {
             let _ = runtime.block_on(stopped);
         };
-        thread::Builder::new().name("net-accept".to_owned()).spawn(run)?;
+        thread::Builder::new().name(name.to_owned()).spawn(run)?;
         Ok(Background { handle, _stop: stop })
     }
 

@@ -45,6 +45,8 @@ pub struct Config {
     pub carrier: Carrier,
     /// Whether a client and an OSD of the same machine may move their client lane from TCP to shared memory.
     pub shares_memory: bool,
+    /// Threads for the client lanes under a high load. The receivers of these are then called there.
+    pub helpers: Option<std::sync::Arc<crate::Helpers>>,
     /// Addresses to listen on; with port 0 the system chooses a port. `None` for an endpoint that only connects.
     pub listen: Option<SocketAddrs>,
     /// Incarnation of this process: larger after every start. Peers receive it.
@@ -67,6 +69,7 @@ impl Config {
             identity,
             carrier,
             shares_memory: true,
+            helpers: None,
             listen,
             incarnation: 0,
             host: host_name(),

@@ -5,6 +5,7 @@ use crate::carrier::tcp::SEGMENT_LEN_MAX;
 use crate::carrier::{Stream, quic};
 use crate::config::{Carrier, Tuning};
 use crate::error::{CloseReason, SendError, TrySendError};
+use crate::helpers::Helpers;
 use crate::lane::LaneTask;
 use crate::queue::SendQueue;
 use crate::receive::{Receive, Sink};
@@ -225,6 +226,7 @@ pub(crate) struct EndpointGuard {
     pub(crate) alive: mpsc::Sender<()>,
     /// Thread that runs the handshakes, if the endpoint listens for TCP.
     pub(crate) background: Option<Arc<Background>>,
+    pub(crate) helpers: Option<Arc<Helpers>>,
 }
 
 /// Starts the tasks of the lanes and the supervisor of the connection.
@@ -270,7 +272,13 @@ pub(crate) fn start(
             // The silence of the peer is noticed later then.
             tracing::warn!(%error, "cannot limit the time for acknowledgements");
         }
-        tasks.spawn(LaneTask::new(lane, stream, inbox, connection.clone(), Sink::new(&receive)).run());
+        let helpers =
+            guard.helpers.clone().filter(|_| lane == Lane::Client && matches!(stream, Stream::Tls(_)));
+        let task = LaneTask::new(lane, stream, inbox, connection.clone(), Sink::new(&receive));
+        match helpers {
+            Some(helpers) => tasks.spawn(helpers.run(task)),
+            None => tasks.spawn(task.run()),
+        };
     }
     tokio::spawn(supervise(connection.clone(), tasks, quic, tuning.clone(), receive, guard));
     connection

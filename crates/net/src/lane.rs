@@ -30,6 +30,8 @@ const MEMORY_COPY_LEN_MAX: usize = 1 << 10;
 const READS_MAX: usize = 4;
 /// Number of rounds of reading and writing before the task yields to others on the thread.
 const TURNS_MAX: usize = 8;
+/// A request with its reply takes about as much time as this number of further bytes.
+const REQUEST_WORK: usize = 16 << 10;
 
 /// State of the sending direction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,8 @@ pub(crate) struct LaneTask {
     sending: Sending,
     /// Only for a data lane to another machine.
     stall: Option<StallWatch>,
+    /// Bytes read and written, and [`REQUEST_WORK`] for each frame that was sent.
+    work: usize,
 }
 
 impl Drop for LaneTask {
@@ -106,19 +110,36 @@ impl LaneTask {
             sequence: 0,
             flush: false,
             sending: Sending::Open,
+            work: 0,
         }
     }
 
     /// Runs until both directions have ended in an orderly way or one has failed.
     pub(crate) async fn run(mut self) -> Result<(), CloseReason> {
-        let result = std::future::poll_fn(|cx| self.poll(cx)).await;
-        if let Err(reason) = &result {
+        std::future::poll_fn(|cx| self.poll(cx)).await
+    }
+
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+        let result = self.take_turns(cx);
+        if let Poll::Ready(Err(reason)) = &result {
             self.connection.shared().failed(reason.clone());
         }
         result
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+    /// Returns the work since the last time, if it is at least `least`.
+    pub(crate) fn take_work(&mut self, least: usize) -> Option<usize> {
+        (self.work >= least).then(|| std::mem::take(&mut self.work))
+    }
+
+    /// Lets the caller's runtime watch the stream. If that fails, the one before goes on doing so, which is only slower.
+    pub(crate) fn move_here(&mut self) {
+        if let Err(error) = self.stream.move_here() {
+            tracing::debug!(%error, "a socket stays with its thread");
+        }
+    }
+
+    fn take_turns(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         for _ in 0..TURNS_MAX {
             let mut reads = 0;
             while reads < READS_MAX && self.receive(cx)? {
@@ -155,7 +176,8 @@ impl LaneTask {
                 self.read_done = true;
                 Ok(true)
             }
-            Poll::Ready(_) => {
+            Poll::Ready(len) => {
+                self.work = self.work.wrapping_add(len);
                 self.connection.shared().heard();
                 if self.lane == Lane::Client && !self.stream.is_memory() {
                     polling::heard(Medium::Socket);
@@ -285,11 +307,13 @@ impl LaneTask {
         let mut batch = std::mem::take(&mut self.batch);
         let taken = self.queue().take(cx, &mut batch, WRITE_BATCH_LEN);
         batch.iter().for_each(|frame| self.encode(frame));
+        let requests_work = batch.len() * REQUEST_WORK;
         batch.clear();
         self.batch = batch;
         match taken {
             Taken::Frames { cost } => {
                 self.out_cost = cost;
+                self.work = self.work.wrapping_add(cost + requests_work);
                 self.connection.shared().spoke();
             }
             Taken::Idle => {}

@@ -20,6 +20,7 @@ mod config;
 mod connection;
 mod endpoint;
 mod error;
+mod helpers;
 mod lane;
 pub mod pki;
 pub mod polling;
@@ -46,6 +47,7 @@ pub use config::{
 pub use connection::{Connection, Peer};
 pub use endpoint::{ClientPlace, Endpoint, Incoming};
 pub use error::{BindError, CloseReason, ConnectError, PeerRefusal, SendError, StrangerError, TrySendError};
+pub use helpers::Helpers;
 pub use pki::{
     AuthError, ClusterCa, Credentials, Expect, Fingerprint, Identity, IdentityError, NewKey, PeerId,
     PublicKey, Validity,

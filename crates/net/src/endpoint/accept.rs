@@ -435,7 +435,7 @@ fn listener(
 
 /// Runs `work` until it completes or the endpoint closes.
 async fn until_closing(guard: EndpointGuard, work: impl Future<Output = ()>) {
-    let EndpointGuard { mut closing, alive: _alive, background: _background } = guard;
+    let EndpointGuard { mut closing, alive: _alive, background: _background, .. } = guard;
     tokio::select! {
         () = work => {}
         _ = closing.wait_for(|closing| *closing) => {}

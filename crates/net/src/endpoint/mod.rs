@@ -3,6 +3,8 @@
 mod accept;
 mod connect;
 mod handshakes;
+#[cfg(test)]
+mod helper_tests;
 mod other;
 #[cfg(test)]
 mod tests;
@@ -74,7 +76,8 @@ impl Endpoint {
         let (incoming_tx, incoming) = mpsc::channel(config.tuning.accept_queue_max.max(1));
         let (closing, closing_rx) = watch::channel(false);
         let (alive, ended) = mpsc::channel(1);
-        let mut guard = EndpointGuard { closing: closing_rx, alive, background: None };
+        let mut guard =
+            EndpointGuard { closing: closing_rx, alive, background: None, helpers: config.helpers.clone() };
         let (listens, listening) = std::sync::mpsc::channel();
         let listen_error = |addr| move |source| BindError::Listen { addr, source };
         let (core, local_addr);
@@ -95,7 +98,7 @@ impl Endpoint {
             Carrier::Tcp | Carrier::PreferQuic => {
                 let (mut listeners, mut first) = (Vec::new(), None);
                 if let Some(addrs) = config.listen {
-                    let background = Background::start().map_err(listen_error(addrs.first))?;
+                    let background = Background::start("net-accept").map_err(listen_error(addrs.first))?;
                     {
                         // The listeners are registered with the current runtime, so the background runtime is
                         // entered first.

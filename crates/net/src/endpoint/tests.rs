@@ -17,13 +17,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-struct Pair {
-    client: Endpoint,
-    server: Endpoint,
-    addr: SocketAddr,
+pub(super) struct Pair {
+    pub client: Endpoint,
+    pub server: Endpoint,
+    pub addr: SocketAddr,
 }
 
-async fn pair_with(carrier: Carrier, tuning: Tuning) -> Pair {
+pub(super) async fn pair_with(carrier: Carrier, tuning: Tuning) -> Pair {
     let ca = ClusterCa::create(Fsid([5; 16]), SystemTime::now()).unwrap();
     let issue = |name: &str| {
         let credentials = ca.issue(&name.parse().unwrap(), Validity::from_now(SystemTime::now()));

@@ -9,6 +9,8 @@ mod processors;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use processors::is_crowded;
+
 use policy::{Policy, WINDOW};
 use std::cell::RefCell;
 use std::pin::{Pin, pin};
@@ -163,7 +165,7 @@ impl Drop for Running {
 
 /// Runs `work` beside a poller. It must be the main future of a runtime with one thread.
 pub(crate) async fn beside(work: Pin<&mut dyn Future<Output = ()>>) {
-    beside_with(work, processors::is_crowded).await;
+    beside_with(work, is_crowded).await;
 }
 
 async fn beside_with(mut work: Pin<&mut dyn Future<Output = ()>>, is_crowded: fn() -> bool) {

@@ -16,7 +16,7 @@ static PROCESSORS: LazyLock<Option<Processors>> = LazyLock::new(|| {
 });
 
 /// Whether more threads can run than there are processors, or that is unknown.
-pub(super) fn is_crowded() -> bool {
+pub(crate) fn is_crowded() -> bool {
     let Some(Processors { loadavg, count }) = &*PROCESSORS else { return true };
     let mut line = [0; 128];
     let len = loadavg.read_at(&mut line, 0).unwrap_or(0);
