@@ -357,7 +357,7 @@ impl Replica {
         let follows = self.info.last_update;
         let version = Version { epoch: Epoch(1), version: follows.version + 2 };
         let kind = if deletes { EntryKind::Delete } else { EntryKind::Modify };
-        let result = data().slice(..ANSWER_LEN_MAX);
+        let result = data().slice(..ANSWER_LEN_MAX).into();
         let entry = LogEntry {
             version,
             prior_version: follows,
@@ -377,7 +377,7 @@ impl Replica {
             prior_version: Version::ZERO,
             object,
             kind: EntryKind::Modify,
-            result: Bytes::new(),
+            result: Default::default(),
             ..entry.clone()
         });
         let body = Body::RepOp {

@@ -589,7 +589,7 @@ fn sample_group_message() -> GroupMessage {
         kind: EntryKind::Modify,
         len_change: 4096,
         request: Some(cairn_pg::RequestId { client: 0x1122_3344, incarnation: 5, tid: 6 }),
-        result: bytes::Bytes::from_static(b"ok"),
+        result: bytes::Bytes::from_static(b"ok").into(),
         answered_below: 4,
         dirty: None,
         note: cairn_pg::EntryNote::None,

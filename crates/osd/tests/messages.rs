@@ -33,7 +33,7 @@ fn v(version: u64) -> Version {
 }
 
 fn entry(version: u64, object: ObjectKey) -> LogEntry {
-    let result = Bytes::from_static(b"answer");
+    let result = Bytes::from_static(b"answer").into();
     LogEntry {
         version: v(version),
         prior_version: v(0),
@@ -110,7 +110,7 @@ fn what_cannot_be_is_refused() {
         group(Body::Log { info, segment })
     };
     let a = || object(3, "a");
-    let long_answer = LogEntry { result: vec![0; 40_000].into(), ..entry(2, a()) };
+    let long_answer = LogEntry { result: Bytes::from(vec![0; 40_000]).into(), ..entry(2, a()) };
     // 200,000 omap entries with one-byte keys.
     let mut too_many_entries = vec![1, 0, 7];
     too_many_entries.extend(200_000_u32.to_le_bytes());

@@ -14,7 +14,6 @@ use crate::requests::{RequestMemory, RequestsChange};
 use crate::revert::Reversion;
 use crate::stats::PgStats;
 use crate::version::Version;
-use bytes::Bytes;
 use cairn_types::{Epoch, ObjectKey, OsdId, PgId, SnapId};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -23,7 +22,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
     /// Carried out, with this answer.
-    Done(Bytes),
+    Done(crate::ResultBytes),
     /// Not carried out: this OSD is not the primary in the map of this epoch.
     NotPrimary(Epoch),
     /// The interval changed before or during the operation. Resend it with a map at least as new as this

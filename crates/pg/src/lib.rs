@@ -33,6 +33,7 @@ mod removal;
 mod replica_reads;
 mod replicate;
 mod requests;
+mod result;
 mod revert;
 mod scrub;
 mod sessions;
@@ -75,6 +76,7 @@ pub use replica_reads::Confirmation;
 pub use requests::{
     KeptRequest, RESULT_BYTES_MAX, RequestLimits, RequestMemory, RequestsChange, SentRequests,
 };
+pub use result::ResultBytes;
 pub use revert::{Reversion, Reverted};
 pub use scrub::{CopyState, LOST_MAX};
 pub use settled::Settled;

@@ -3,10 +3,10 @@
 use crate::info::Tally;
 use crate::missing::{MissingItem, MissingSet};
 use crate::patch::DirtyRange;
+use crate::result::ResultBytes;
 use crate::sessions::Sessions;
 use crate::steps::{in_steps, merge_bytes};
 use crate::version::{Position, Version};
-use bytes::Bytes;
 use cairn_types::{ObjectKey, Since, SnapId};
 use cairn_wire::RequestId;
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ pub struct LogEntry {
     /// Id of the request. `None` for the second and later entries of a request that changed several objects.
     pub request: Option<RequestId>,
     /// Answer to return to a resend.
-    pub result: Bytes,
+    pub result: ResultBytes,
     /// Confirmation that came with the request: its client had the answers to all requests of the session to
     /// this group below this tid.
     pub answered_below: u64,
@@ -107,7 +107,7 @@ impl LogEntry {
             kind: EntryKind::Error,
             len_change: 0,
             request: None,
-            result: Bytes::new(),
+            result: ResultBytes::default(),
             answered_below: 0,
             dirty: None,
             note: EntryNote::None,
@@ -164,7 +164,7 @@ pub struct PgLog {
     head: Version,
     entries: VecDeque<LogEntry>,
     /// Newest entry that changed each object.
-    objects: BTreeMap<ObjectKey, Version>,
+    objects: NewestOfObjects,
     requests: Sessions,
     /// Total of [`LogEntry::weight_bytes`].
     weight_bytes: usize,
@@ -221,6 +221,28 @@ impl Merge {
     }
 }
 
+/// Index of a log by object. It is built for the first question, since a replica that serves no reads has none.
+#[derive(Clone, Debug, Default)]
+struct NewestOfObjects(std::sync::OnceLock<BTreeMap<ObjectKey, Version>>);
+
+impl PartialEq for NewestOfObjects {
+    fn eq(&self, other: &NewestOfObjects) -> bool {
+        self.0.get().zip(other.0.get()).is_none_or(|(one, other)| one == other)
+    }
+}
+
+impl Eq for NewestOfObjects {}
+
+#[inline(always)]
+fn index_object(objects: &mut BTreeMap<ObjectKey, Version>, entry: &LogEntry) {
+    if entry.kind != EntryKind::Error {
+        match objects.get_mut(&entry.object) {
+            Some(version) => *version = entry.version,
+            None => _ = objects.insert(entry.object.clone(), entry.version),
+        }
+    }
+}
+
 impl PgLog {
     /// Creates a log from stored entries. Call [`PgLog::set_tally`] afterwards.
     pub fn from_parts(tail: Version, entries: impl IntoIterator<Item = LogEntry>) -> PgLog {
@@ -260,6 +282,7 @@ impl PgLog {
     }
 
     /// Entries, oldest first.
+    #[inline(always)]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &LogEntry> {
         self.entries.iter()
     }
@@ -316,7 +339,12 @@ impl PgLog {
 
     /// Newest entry that changed `object`, if the log still has one.
     pub fn newest_of(&self, object: &ObjectKey) -> Option<&LogEntry> {
-        self.get(*self.objects.get(object)?)
+        let objects = self.objects.0.get_or_init(|| {
+            let mut objects = BTreeMap::new();
+            self.entries.iter().for_each(|entry| index_object(&mut objects, entry));
+            objects
+        });
+        self.get(*objects.get(object)?)
     }
 
     /// Version of `object` according to the log: `None` if the log does not have it, [`Version::ZERO`] if it
@@ -327,8 +355,8 @@ impl PgLog {
 
     pub fn append(&mut self, mut entry: LogEntry) {
         // Shared names take less memory, and compare faster.
-        if let Some((known, _)) = self.objects.get_key_value(&entry.object) {
-            entry.object = known.clone();
+        if let Some(prior) = self.get(entry.prior_version).filter(|prior| prior.object == entry.object) {
+            entry.object = prior.object.clone();
         }
         self.append_with_own_name(entry);
     }
@@ -371,11 +399,8 @@ impl PgLog {
 
     #[inline(always)]
     fn index(&mut self, entry: &LogEntry) {
-        if entry.kind != EntryKind::Error {
-            match self.objects.get_mut(&entry.object) {
-                Some(version) => *version = entry.version,
-                None => _ = self.objects.insert(entry.object.clone(), entry.version),
-            }
+        if let Some(objects) = self.objects.0.get_mut() {
+            index_object(objects, entry);
         }
         if let Some(request) = entry.request {
             self.requests.insert(request, entry.version);
@@ -385,17 +410,22 @@ impl PgLog {
     /// Drops entries up to and including `to`.
     pub fn trim(&mut self, to: Version) {
         let count = self.entries.partition_point(|entry| entry.version <= to);
-        // With few objects, one pass over them costs less than a search for each entry.
-        let is_swept = self.objects.len() <= 4 * count;
-        if is_swept {
-            self.objects.retain(|_, newest| *newest > to);
+        let trimmed = self.entries.range(..count);
+        match self.objects.0.get_mut() {
+            // With few objects, one pass over them costs less than a search for each entry.
+            Some(objects) if objects.len() <= 4 * count => objects.retain(|_, newest| *newest > to),
+            Some(objects) => {
+                for entry in trimmed.clone() {
+                    if objects.get(&entry.object) == Some(&entry.version) {
+                        objects.remove(&entry.object);
+                    }
+                }
+            }
+            None => {}
         }
-        for entry in self.entries.range(..count) {
+        for entry in trimmed {
             self.tail = entry.version;
             self.weight_bytes -= entry.weight_bytes();
-            if !is_swept && self.objects.get(&entry.object) == Some(&entry.version) {
-                self.objects.remove(&entry.object);
-            }
         }
         self.requests
             .remove(self.entries.range(..count).filter_map(|entry| Some((entry.request?, entry.version))));
@@ -430,7 +460,7 @@ impl PgLog {
     }
 
     fn reindex(&mut self) {
-        self.objects.clear();
+        self.objects = NewestOfObjects::default();
         self.requests = Sessions::default();
         let entries = std::mem::take(&mut self.entries);
         for entry in &entries {
@@ -658,7 +688,7 @@ mod tests {
 
     fn entry(name: &str, version: Version, prior_version: Version, kind: EntryKind) -> LogEntry {
         let request = Some(RequestId { client: 1, incarnation: 0, tid: version.version });
-        let (result, answered_below, len_change) = (Bytes::new(), 0, 0);
+        let (result, answered_below, len_change) = (ResultBytes::default(), 0, 0);
         let object = object(name);
         LogEntry {
             version,

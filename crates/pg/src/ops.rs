@@ -297,8 +297,8 @@ impl Pg {
         }
     }
 
-    pub(crate) fn reply_done(&mut self, op: OpId, result: Bytes) {
-        self.out.push(Effect::Reply { op, reply: Reply::Done(result) });
+    pub(crate) fn reply_done(&mut self, op: OpId, result: impl Into<crate::ResultBytes>) {
+        self.out.push(Effect::Reply { op, reply: Reply::Done(result.into()) });
     }
 
     pub(crate) fn mark_all_ops_ready(&mut self) {
@@ -454,7 +454,7 @@ impl Pg {
     fn recall(&self, object: &ObjectKey) -> Option<Reply> {
         let op = self.ops.objects.get(object)?.waiting.front()?;
         if let Some(kept) = self.requests.find(&op.request) {
-            return Some(kept.result.clone().map_or(Reply::Forgotten, Reply::Done));
+            return Some(kept.result.clone().map_or(Reply::Forgotten, |result| Reply::Done(result.into())));
         }
         let clock_ms = self.request_clock.now_ms(self.now);
         let is_doubtful = self.requests.may_have_forgotten(&op.request, op.age_ms, clock_ms);

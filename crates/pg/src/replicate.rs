@@ -10,6 +10,7 @@ use crate::missed::REVERT_LEVEL;
 use crate::missing::{MissingItem, MissingSet};
 use crate::passing::{Reach, overlap};
 use crate::removal::only_deleted;
+use crate::result::ResultBytes;
 use crate::state::State;
 use crate::version::Version;
 use crate::{Draft, OnDurable, Pg, StoreChange};
@@ -46,7 +47,7 @@ struct InFlight {
     waiting: SmallVec<OsdId, 4>,
     /// Operations to be answered: the first arrival, and resends that came meanwhile.
     ops: SmallVec<OpId, 1>,
-    result: Bytes,
+    result: ResultBytes,
 }
 
 impl Pg {
@@ -158,7 +159,7 @@ impl Pg {
                 kind: if change.len_after.is_none() { EntryKind::Delete } else { EntryKind::Modify },
                 len_change: len(change.len_after) - len(change.len_before),
                 request: is_last.then_some(request),
-                result: if is_last { result.clone() } else { Bytes::new() },
+                result: if is_last { result.clone().into() } else { ResultBytes::default() },
                 answered_below,
                 dirty: change.dirty,
                 note: if self.level >= REVERT_LEVEL { change.note } else { EntryNote::None },
@@ -173,7 +174,7 @@ impl Pg {
                 kind: EntryKind::Error,
                 len_change: 0,
                 request: Some(request),
-                result: result.clone(),
+                result: result.clone().into(),
                 answered_below,
                 dirty: None,
                 note: EntryNote::None,
@@ -203,7 +204,7 @@ impl Pg {
         }
         self.ops.began_write(object);
         let (object, reach, ops) = (object.clone(), entries.last().and_then(LogEntry::reach), [id].into());
-        self.await_copies(InFlight { first, last, object, reach, waiting, ops, result });
+        self.await_copies(InFlight { first, last, object, reach, waiting, ops, result: result.into() });
         let mut draft = Draft::default();
         draft.then.push(OnDurable::Committed(last));
         self.summarize_before_trim(trim_to);

@@ -75,7 +75,7 @@ impl KeptRequest {
             version: entry.version,
             request: entry.request?,
             answered_below: entry.answered_below,
-            result: (entry.result.len() <= RESULT_BYTES_MAX).then(|| entry.result.clone()),
+            result: (entry.result.len() <= RESULT_BYTES_MAX).then(|| entry.result.clone().into()),
             kept_ms: clock_ms,
         })
     }
@@ -367,7 +367,7 @@ mod tests {
             kind: EntryKind::Modify,
             len_change: 0,
             request: Some(request(client, tid)),
-            result: Bytes::from(vec![0; tid as usize]),
+            result: Bytes::from(vec![0; tid as usize]).into(),
             answered_below,
             dirty: None,
             note: crate::EntryNote::None,

@@ -302,7 +302,7 @@ impl Pg {
             kind: EntryKind::Modify,
             len_change: 0,
             request: None,
-            result,
+            result: result.into(),
             answered_below: op.answered_below,
             // If the result is lost too, the next revert finds the same ranges in the log.
             dirty: Some(DirtyRange::default()),

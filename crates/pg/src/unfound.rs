@@ -156,7 +156,7 @@ impl Pg {
                 kind: EntryKind::Delete,
                 len_change: -lens.get(&object).copied().unwrap_or(0),
                 request: is_last.then_some(op.request),
-                result: if is_last { result.clone() } else { Bytes::new() },
+                result: if is_last { result.clone().into() } else { Default::default() },
                 answered_below: op.answered_below,
                 object: object.clone(),
                 dirty: None,

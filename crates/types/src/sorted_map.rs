@@ -34,12 +34,15 @@ impl Numbered for PgId {
     }
 }
 
+const NEVER: u16 = u16::MAX;
+
 /// An ordered map in two arrays. It remembers where it has found a key, so that most lookups need no search.
 pub struct SortedMap<K, V> {
     /// In ascending order.
     keys: Vec<K>,
     values: Vec<V>,
-    /// Index of the last hit, by the key's number. It may be out of date, or that of another key.
+    /// Index of the last hit, by the key's number. It may be out of date, or that of another key. [`NEVER`] if no key
+    /// with that number was inserted.
     hints: Box<[AtomicU16; HINTS]>,
 }
 
@@ -48,14 +51,15 @@ impl<K, V> Default for SortedMap<K, V> {
         SortedMap {
             keys: Vec::new(),
             values: Vec::new(),
-            hints: Box::new([const { AtomicU16::new(0) }; HINTS]),
+            hints: Box::new([const { AtomicU16::new(NEVER) }; HINTS]),
         }
     }
 }
 
 impl<K: Clone, V: Clone> Clone for SortedMap<K, V> {
     fn clone(&self) -> Self {
-        SortedMap { keys: self.keys.clone(), values: self.values.clone(), ..SortedMap::default() }
+        let hints = Box::new(self.hints.each_ref().map(|hint| hint.load(Relaxed).into()));
+        SortedMap { keys: self.keys.clone(), values: self.values.clone(), hints }
     }
 }
 
@@ -76,7 +80,7 @@ impl<K: Numbered, V> SortedMap<K, V> {
     fn search(&self, key: K) -> Result<usize, usize> {
         self.keys
             .binary_search(&key)
-            .inspect(|at| self.hints[key.number() % HINTS].store(*at as u16, Relaxed))
+            .inspect(|at| self.hints[key.number() % HINTS].store(*at as u16 % NEVER, Relaxed))
     }
 
     pub fn len(&self) -> usize {
@@ -89,7 +93,7 @@ impl<K: Numbered, V> SortedMap<K, V> {
 
     #[inline]
     pub fn contains_key(&self, key: &K) -> bool {
-        self.find(key).is_ok()
+        self.hints[key.number() % HINTS].load(Relaxed) != NEVER && self.find(key).is_ok()
     }
 
     #[inline(always)]
@@ -120,6 +124,7 @@ impl<K: Numbered, V> SortedMap<K, V> {
     fn insert_at(&mut self, at: usize, key: K, new: impl FnOnce() -> V) -> usize {
         self.values.insert(at, new());
         self.keys.insert(at, key);
+        *self.hints[key.number() % HINTS].get_mut() = at as u16 % NEVER;
         at
     }
 

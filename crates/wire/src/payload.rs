@@ -211,7 +211,7 @@ impl Segment {
         self.sum_bytes().as_chunks::<4>().0.iter().map(|sum| u32::from_le_bytes(*sum))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn sum_bytes(&self) -> &[u8] {
         match &self.sums {
             Sums::Few(count, sums) => sums[..*count as usize].as_flattened(),

@@ -44,7 +44,7 @@ pub(super) struct HostedPg {
     /// Last of them in which it split or got another primary. Only then do Ceph's clients resend.
     pub moved_in: Epoch,
     pub stats: Option<PgStats>,
-    /// Memory for the results in the log.
+    /// Memory for encoding unusual answers.
     pub results: cairn_wire::Arena<1024>,
     /// Load of unanswered client operations.
     pub load: Load,

@@ -645,7 +645,7 @@ impl Peers {
     }
 
     /// Whether it certainly fits into the stores of all these OSDs.
-    #[inline]
+    #[inline(always)]
     pub fn have_room_for(&self, osds: &[OsdId], takes: Amount, before: Amount) -> bool {
         osds.iter().all(|osd| self.has_room_for(*osd, takes, before) == SpaceCheck::Yes)
     }

@@ -11,48 +11,40 @@ const LEVEL_2: u8 = LEVELS_FROM + 2;
 const COMPLETE: u32 = 2;
 const MODIFY: u32 = 0;
 const SOME: u8 = 1;
+const INLINE_LEN: usize = 384;
 
 /// The info of a group and the entry that has led to it, as its journal stores them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalValues {
-    pub(super) values: SmallVec<u8, 384>,
+    pub(super) values: SmallVec<u8, INLINE_LEN>,
     pub(super) header_len: usize,
 }
 
 impl JournalValues {
     #[inline(always)]
     pub(crate) fn of(info: &PgInfo, entry: &LogEntry) -> JournalValues {
-        let mut values = JournalValues { values: SmallVec::new(), header_len: 0 };
-        if values.put_flat(info, entry).is_none() {
-            values.put_general(info, entry);
-        }
-        if cfg!(debug_assertions) {
-            let mut general = JournalValues { values: SmallVec::new(), header_len: 0 };
-            general.put_general(info, entry);
-            assert_eq!(values, general);
-        }
+        let values = Self::flat(info, entry).unwrap_or_else(|| Self::general(info, entry));
+        debug_assert_eq!(values, Self::general(info, entry));
         values
     }
 
     #[inline(always)]
-    fn put_flat(&mut self, info: &PgInfo, entry: &LogEntry) -> Option<()> {
-        const LEN: usize = 512;
-        let mut bytes = [0; LEN];
+    fn flat(info: &PgInfo, entry: &LogEntry) -> Option<JournalValues> {
+        let mut bytes = [0; INLINE_LEN];
         let mut rest = &mut bytes[..];
         put_info(info, &mut rest)?;
-        self.header_len = LEN - rest.len();
+        let header_len = INLINE_LEN - rest.len();
         put_entry(entry, &mut rest)?;
-        let len = LEN - rest.len();
-        self.values.extend_from_slice_copy(&bytes[..len]);
-        Some(())
+        let len = INLINE_LEN - rest.len();
+        let mut values = SmallVec::from(bytes);
+        values.truncate(len);
+        Some(JournalValues { values, header_len })
     }
 
     #[inline(never)]
-    fn put_general(&mut self, info: &PgInfo, entry: &LogEntry) {
+    fn general(info: &PgInfo, entry: &LogEntry) -> JournalValues {
         let (header, entries) = journal_values(info, std::slice::from_ref(entry));
-        self.values.extend_from_slice_copy(&header);
-        self.values.extend_from_slice_copy(&entries[0]);
-        self.header_len = header.len();
+        JournalValues { values: [&header[..], &entries[0][..]].concat().into(), header_len: header.len() }
     }
 
     pub(crate) fn decode(&self) -> (PgInfo, LogEntry) {

@@ -197,7 +197,7 @@ fn entry(version: Version, n: u32, salt: u32) -> LogEntry {
             incarnation: salt,
             tid: version.version,
         }),
-        result: vec![b'r'; (salt % 40) as usize].into(),
+        result: bytes::Bytes::from(vec![b'r'; (salt % 40) as usize]).into(),
         answered_below: u64::from(salt),
         dirty: None,
         note: cairn_pg::EntryNote::None,

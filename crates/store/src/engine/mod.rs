@@ -377,6 +377,7 @@ impl<D: Device> Engine<D> {
         self.device.raw().waker()
     }
 
+    #[inline(always)]
     fn check(&self) -> Result<(), StoreError> {
         match &self.failure {
             None => Ok(()),

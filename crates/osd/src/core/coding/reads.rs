@@ -196,7 +196,7 @@ impl Osd {
             (_, None) => return self.executed_without_change(id, ErrorCode::BUSY, Vec::new()),
             (Ok(Outcome::Filled(data)), Some(answer)) => {
                 answer.data = data;
-                Reply::Done(Bytes::new())
+                Reply::Done(Default::default())
             }
             _ if is_lost => Reply::Lost,
             _ => Reply::Busy,

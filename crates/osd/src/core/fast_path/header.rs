@@ -4,7 +4,6 @@ use crate::core::Amount;
 use crate::core::space::credit::Price;
 use crate::object::{FAST_WRITE_LEN, Info, fast_write};
 use crate::persist::JournalValues;
-use bytes::Bytes;
 use cairn_coding::Coded;
 use cairn_pg::{
     Body, DirtyRange, EntryKind, LogChange, LogEntry, Message, ObjectKey, Order, PersistToken, PgTransaction,
@@ -148,9 +147,9 @@ impl WriteHeader {
         .into()
     }
 
-    /// The entry for the log, with the caller's copies of the object's name and of the result.
+    /// The entry for the log, with the caller's copy of the object's name.
     #[inline(always)]
-    pub(super) fn entry(&self, object: ObjectKey, result: Bytes, data: &Segment) -> LogEntry {
+    pub(super) fn entry(&self, object: ObjectKey, data: &Segment) -> LogEntry {
         LogEntry {
             version: self.order.version,
             prior_version: self.order.prior_version,
@@ -158,7 +157,7 @@ impl WriteHeader {
             kind: EntryKind::Modify,
             len_change: (self.size_after(data) - self.size_before) as i64,
             request: Some(self.request),
-            result,
+            result: cairn_pg::ResultBytes::copy_prefix(&self.result.0, self.result.len()),
             answered_below: self.answered_below,
             dirty: Some(DirtyRange::default().with(self.offset, self.offset + data.data().len() as u64)),
             note: cairn_pg::EntryNote::None,
@@ -168,7 +167,7 @@ impl WriteHeader {
     /// The same write as a message of its group.
     pub fn to_message(&self, data: Segment, coded: Option<&Coded>) -> Message {
         let Order { epoch, follows, trim_to, committed_to, .. } = self.order;
-        let entries = vec![self.entry(self.object(), Bytes::copy_from_slice(&self.result), &data)];
+        let entries = vec![self.entry(self.object(), &data)];
         let payload = Some(fast_write(self.offset, data, &self.info, coded));
         Message { epoch, body: Body::RepOp { follows, entries, payload, trim_to, committed_to } }
     }

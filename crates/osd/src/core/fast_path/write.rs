@@ -115,8 +115,8 @@ fn header_of(
 
 impl HostedPg {
     #[inline(always)]
-    fn entry_of(&mut self, header: &WriteHeader, object: ObjectKey, data: &Segment) -> LogEntry {
-        let mut entry = header.entry(object, self.results.copy(&header.result), data);
+    fn entry_of(&self, header: &WriteHeader, object: ObjectKey, data: &Segment) -> LogEntry {
+        let mut entry = header.entry(object, data);
         self.pg.fit_to_level(&mut entry);
         entry
     }

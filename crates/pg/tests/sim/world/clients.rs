@@ -99,6 +99,7 @@ impl World {
 
     pub(super) fn gave_up(&mut self, reply: &Reply) {
         let Reply::Done(result) = reply else { return };
+        let result = Bytes::from(result.clone());
         for (object, at) in &self.given_up {
             self.history[*object][*at].answered = Some((self.now, result.clone()));
         }
@@ -180,6 +181,7 @@ impl World {
             }
             Reply::Lost => panic!("a group counts as lost, although a disk has its data"),
             Reply::Done(bytes) => {
+                let bytes = Bytes::from(bytes);
                 request.done = true;
                 let (client, object, at) = (request.client, request.object, request.at);
                 self.clients[client].open -= 1;
