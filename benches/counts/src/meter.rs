@@ -86,7 +86,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// A device in memory. It stands for the kernel, so its queue is not counted.
+/// A device in memory. It stands for the kernel, so its work is not counted.
 pub struct Disk {
     device: SimDevice,
     rounds: Arc<Rounds>,
@@ -156,6 +156,32 @@ impl Device for Disk {
     }
 
     fn blocking(&self) -> Arc<dyn BlockingDevice> {
-        self.device.blocking()
+        Arc::new(Uncounted(self.device.blocking()))
+    }
+}
+
+/// The same device for the index, which reads and writes without the queue.
+#[derive(Debug)]
+struct Uncounted(Arc<dyn BlockingDevice>);
+
+impl BlockingDevice for Uncounted {
+    fn geometry(&self) -> Geometry {
+        uncounted(|| self.0.geometry())
+    }
+
+    fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        uncounted(|| self.0.read_at(offset, out))
+    }
+
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        uncounted(|| self.0.write_at(offset, data))
+    }
+
+    fn write_each(&self, pieces: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        uncounted(|| self.0.write_each(pieces))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        uncounted(|| self.0.sync())
     }
 }
