@@ -281,8 +281,13 @@ impl PgLog {
         self.entries.is_empty()
     }
 
-    /// Entries, oldest first.
+    /// The newest entry.
     #[inline(always)]
+    pub fn newest(&self) -> Option<&LogEntry> {
+        self.entries.back()
+    }
+
+    /// Entries, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &LogEntry> {
         self.entries.iter()
     }
@@ -375,6 +380,10 @@ impl PgLog {
     /// Newest entry to drop so that at most `entries` remain, with at most `bytes` in total. Limited to
     /// [`TRIM_STEP`] entries, so that further calls may be necessary.
     pub(crate) fn excess(&self, entries: usize, bytes: usize) -> Option<Version> {
+        if self.weight_bytes <= bytes {
+            let count = self.entries.len().saturating_sub(entries).min(TRIM_STEP);
+            return Some(self.entries[count.checked_sub(1)?].version);
+        }
         let (mut left, mut left_bytes) = (self.entries.len(), self.weight_bytes);
         let mut last = None;
         for entry in self.entries.iter().take(TRIM_STEP) {

@@ -78,13 +78,15 @@ pub fn object_key_buf(pg: PgId, object: &ObjectId) -> KeyBuf {
 /// Whether a key is that of an object. It may be false for names with a zero byte.
 #[inline(always)]
 pub fn is_key_of(key: &[u8], pg: PgId, object: &ObjectKey) -> bool {
+    after_object(key, pg, object).is_some_and(<[u8]>::is_empty)
+}
+
+#[inline(always)]
+fn after_object<'a>(key: &'a [u8], pg: PgId, object: &ObjectKey) -> Option<&'a [u8]> {
     // No text has the byte 255, so a zero within a name matches nothing but an end mark, and a key has only three.
-    let names = || {
-        let rest = key.strip_prefix(&pg_key(pg))?.strip_prefix(&object.reversed_hash().to_be_bytes())?;
-        let rest = rest.strip_suffix(&pool_bytes(object.pool))?.strip_suffix(&object.snap.0.to_be_bytes())?;
-        after_name(after_name(after_name(rest, &object.namespace)?, &object.key)?, &object.name)
-    };
-    names().is_some_and(<[u8]>::is_empty)
+    let rest = key.strip_prefix(&pg_key(pg))?.strip_prefix(&object.reversed_hash().to_be_bytes())?;
+    let rest = rest.strip_suffix(&pool_bytes(object.pool))?.strip_suffix(&object.snap.0.to_be_bytes())?;
+    after_name(after_name(after_name(rest, &object.namespace)?, &object.key)?, &object.name)
 }
 
 #[inline(always)]

@@ -129,7 +129,7 @@ impl HostedPg {
         token: PersistToken,
         (data, coded): (Segment, Option<Arc<Coded>>),
     ) -> LoggedWrite {
-        let entry = self.pg.log().iter().next_back().expect("it was just logged");
+        let entry = self.pg.log().newest().expect("it was just logged");
         let (object, journal) = (entry.object.clone(), JournalValues::of(self.pg.info(), entry));
         self.will_change(token, object.clone());
         let WriteHeader { pgid, order: Order { version, .. }, offset, info, .. } = *header;
