@@ -29,6 +29,8 @@ struct Bench {
     core: Objecter<u64>,
     now_ms: u64,
     map: OsdMap,
+    /// What [`Bench::submit`] asks for.
+    op: OpKind,
     connects: Vec<(ConnId, OsdId, EntityAddr)>,
     sent: Vec<(ConnId, Frame)>,
     done: Vec<Outcome>,
@@ -47,6 +49,7 @@ impl Bench {
             core: Objecter::new(CLIENT, None),
             now_ms: 1_000,
             map: map(&addrs, 8, 2),
+            op: OpKind::Stat,
             connects: Vec::new(),
             sent: Vec::new(),
             done: Vec::new(),
@@ -87,7 +90,7 @@ impl Bench {
         let submit = Submit {
             object: object(name),
             snaps: None,
-            ops: vec![OpKind::Stat.into()],
+            ops: vec![self.op.clone().into()],
             data: Payload::default(),
             flags: OpFlags::default(),
             timeout,
@@ -234,7 +237,7 @@ fn two_groups_of_one_primary(bench: &Bench) -> [String; 2] {
 
 #[test]
 fn a_backoff_delays_only_its_group() {
-    let mut bench = Bench::new();
+    let mut bench = Bench { op: OpKind::Delete, ..Bench::new() };
     let [blocked, other] = two_groups_of_one_primary(&bench);
     bench.submit(1, &blocked, None);
     bench.connect_all();
@@ -296,7 +299,7 @@ fn a_backoff_ends_with_its_connection() {
 
 #[test]
 fn a_request_reports_its_age_and_confirms_earlier_replies() {
-    let mut bench = Bench::new();
+    let mut bench = Bench { op: OpKind::Delete, ..Bench::new() };
     bench.submit(1, "a", None);
     bench.submit(2, "a", None);
     bench.connect_all();
