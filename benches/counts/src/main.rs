@@ -40,7 +40,7 @@ const LOADS: [Load; 3] = [
         len: 4 << 10,
         batch: 16,
         ops: 4096,
-        limits: [8.4 + CHECKS, 2.75],
+        limits: [7.2 + CHECKS, 2.75],
     },
     Load { name: "read-4k", is_write: false, len: 4 << 10, batch: 16, ops: 4096, limits: [6.5, 1.0] },
     Load {
@@ -49,7 +49,7 @@ const LOADS: [Load; 3] = [
         len: 64 << 10,
         batch: 1,
         ops: 512,
-        limits: [46.5 + CHECKS, 9.3],
+        limits: [42.0 + CHECKS, 9.3],
     },
 ];
 

@@ -44,7 +44,8 @@ impl JournalValues {
     #[inline(never)]
     fn general(info: &PgInfo, entry: &LogEntry) -> JournalValues {
         let (header, entries) = journal_values(info, std::slice::from_ref(entry));
-        JournalValues { values: [&header[..], &entries[0][..]].concat().into(), header_len: header.len() }
+        let values = header.iter().chain(&entries[0][..]).copied().collect();
+        JournalValues { values, header_len: header.len() }
     }
 
     pub(crate) fn decode(&self) -> (PgInfo, LogEntry) {
