@@ -7,7 +7,7 @@
 //! that several others refill slows all of them down.
 //!
 //! If a backfill restores a lost copy, a turn has several pieces, and the pause is shorter. The senders to one OSD
-//! know their number, and share the time that one alone would take.
+//! multiply that pause by their number, so that together they take about the time of one.
 //!
 //! The map's [`RecoveryPriority`] sets the pauses. Whatever it says, a piece is moved at once if a client waits for it,
 //! if its group does not serve, or if its object has only one copy.
@@ -145,8 +145,7 @@ impl Osd {
                 let is_restoring = group.pg.is_restoring(&object);
                 let restores = may_hurry && is_restoring;
                 let senders = if is_restoring { 1 + u64::from(group.pg.backfill_rivals()) } else { 1 };
-                let pause_percent =
-                    self.pause_percent(restores).max((100 + self.pause_percent(true)) * senders - 100);
+                let pause_percent = self.pause_percent(restores).max(self.pause_percent(true) * senders);
                 // A turn with several pieces would delay a client's slowest requests the most.
                 let has_several = restores && !spares_clients;
                 match &mut self.pace.turn {

@@ -249,11 +249,13 @@ impl Osd {
         !self.todo.is_empty()
     }
 
-    /// Lets several primaries restore lost copies here. Each learns of the others, so that together they leave clients
-    /// the same share as one.
+    /// Lets several primaries restore lost copies here, unless they would pause for clients: turns that overlap gain
+    /// nothing. Each learns of the others, for the case that clients come.
     fn grant_further_restores(&mut self) {
         let (what, restores_max) = (Reservation::RemoteBackfill, self.config.restores_max);
-        while let Some(pgid) = self.reserver.grant(what, restores_max, SlotPriority::Degraded) {
+        let is_paced = self.has_active_clients() && self.pause_percent(true) > 0;
+        let least = if is_paced { SlotPriority::LastCopy } else { SlotPriority::Degraded };
+        while let Some(pgid) = self.reserver.grant(what, restores_max, least) {
             self.tell(pgid, PgEvent::Reserved(what));
         }
         let groups = self.reserver.backfilled_if_changed();
