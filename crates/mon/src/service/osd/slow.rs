@@ -31,14 +31,14 @@ pub(super) struct Spell {
     pub since: u64,
     /// Time of the newest measurement, and whether the disk was slow then.
     newest: (u64, Option<bool>),
-    /// Length of the break that a slow disk may still have. It earns a third of the time in which it is slow, so that
-    /// one that is slow every other moment does not add up to a slow one.
+    /// Length of the break that a slow disk may still have: at first one report. It earns a third of the time in which
+    /// it is slow, so that one that is slow every other moment does not add up to a slow one.
     allowance_ms: u64,
 }
 
 impl Spell {
     pub fn new(is_slow: bool, since: u64) -> Self {
-        Spell { is_slow, since, newest: (since, Some(is_slow)), allowance_ms: 0 }
+        Spell { is_slow, since, newest: (since, Some(is_slow)), allowance_ms: SLOW_DISK_BREAK_MS / 2 }
     }
 
     /// Adds a measurement, or the lack of one. Returns `None` if nothing is known of the disk any more.
@@ -120,4 +120,16 @@ pub(super) fn set(draft: &mut Draft<'_>, osd: OsdId, is_slow: bool) -> Result<Re
         quarantine::turn(draft, osd, &[QuarantineState::Waived], QuarantineState::Ended);
     }
     Ok(Reply::Done)
+}
+
+#[test]
+fn one_good_report_does_not_end_a_spell_but_every_other_one_does() {
+    // A report comes every two seconds.
+    let slow_since = |reports: &str| {
+        let seconds = reports.chars().flat_map(|report| [report == 's'; 2]).zip(0..);
+        let next = |spell: Spell, (is_slow, second)| spell.next(Some(is_slow), second * 1_000).unwrap();
+        seconds.fold(Spell::new(true, 0), next).since / 1_000
+    };
+    assert_eq!(slow_since("ss-ss-sssss"), 0);
+    assert!(slow_since("s-s-s-s-s-s-s") >= 16);
 }
