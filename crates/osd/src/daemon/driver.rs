@@ -371,6 +371,10 @@ impl Shared {
         let inner = &mut *self.inner.lock();
         let turned = inner.disk.as_mut()?.turn(now, &mut inner.events);
         let due = turned.map_err(|why| end(inner, Err(format!("its store failed: {why}")))).ok()?;
+        // Without this, the disk's time would count as a pause, and a thread that sleeps twice for a read would never poll.
+        if !inner.events.is_empty() {
+            polling::heard(polling::Medium::Memory);
+        }
         self.run(inner);
         due
     }
