@@ -16,7 +16,7 @@ pub trait Flat: Sized {
     /// Length of the shortest encoding. One check for it makes the compiler drop those of the single fields.
     const LEN_MIN: usize;
 
-    /// [`Self::LEN_MIN`].
+    /// [`Self::LEN_MIN`], for a value whose type is not named.
     #[inline(always)]
     fn len_min(&self) -> usize {
         Self::LEN_MIN
