@@ -127,7 +127,8 @@ fn one_good_report_does_not_end_a_spell_but_every_other_one_does() {
     // A report comes every two seconds.
     let slow_since = |reports: &str| {
         let seconds = reports.chars().flat_map(|report| [report == 's'; 2]).zip(0..);
-        let next = |spell: Spell, (is_slow, second)| spell.next(Some(is_slow), second * 1_000).unwrap();
+        let next =
+            |spell: Spell, (is_slow, second): (bool, u64)| spell.next(Some(is_slow), second * 1_000).unwrap();
         seconds.fold(Spell::new(true, 0), next).since / 1_000
     };
     assert_eq!(slow_since("ss-ss-sssss"), 0);
