@@ -55,9 +55,10 @@ impl Load {
         let time = now.saturating_duration_since(self.since);
         if time >= WINDOW {
             let rate = self.work as f64 / time.as_secs_f64();
-            self.is_high = match self.is_high {
-                true => rate >= self.high_work_per_s / 2.0,
-                false => rate >= self.high_work_per_s && !(self.is_crowded)(),
+            self.is_high = if self.is_high {
+                rate >= self.high_work_per_s / 2.0
+            } else {
+                rate >= self.high_work_per_s && !(self.is_crowded)()
             };
             (self.since, self.work) = (now, 0);
         }
