@@ -197,7 +197,7 @@ impl Frame {
         }
     }
 
-    /// The message, if it is of this kind and has a [flat](crate::flat) encoding.
+    /// The message, if it is of this kind and has a [flat](mod@crate::flat) encoding.
     #[inline(always)]
     pub fn usual_message<M: Message + Flat>(&self) -> Option<M> {
         if self.kind == M::KIND { message::decode_flat(&self.message) } else { None }
