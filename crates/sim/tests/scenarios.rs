@@ -683,8 +683,7 @@ fn a_disk_a_hundred_times_slower_than_others_is_taken_out_of_the_way() {
         let moves = moves_ms(figures, osd(1));
         let &[(_, true), (down_ms, false), (up_ms, true)] = &moves[..] else { panic!("{moves:?}") };
         assert!((SLOW_AT_MS + 30_000..HELD_AT_MS).contains(&down_ms), "{moves:?}");
-        // How many fast writes the mean of ten needs depends on the others' figures at the quarantine.
-        assert!((fast_at_ms + 2_000..fast_at_ms + 30_000).contains(&up_ms), "{moves:?}");
+        assert!((fast_at_ms + 10_000..fast_at_ms + 30_000).contains(&up_ms), "{moves:?}");
     });
 }
 

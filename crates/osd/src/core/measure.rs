@@ -47,7 +47,7 @@ impl Measures {
     }
 
     /// Mean duration of a write, microseconds; `None` until there are enough. A pending write counts with its
-    /// age, since a disk that hangs is not fast.
+    /// age, since a disk that hangs is not fast. It is at least the median, so that most writes must be fast.
     pub fn mean_us(&self, now_us: u64) -> Option<u32> {
         if self.took_us.len() < MEASURES {
             return None;
@@ -55,7 +55,10 @@ impl Measures {
         let ages = self.under_way.iter().map(|at_us| now_us.saturating_sub(*at_us));
         let count = self.took_us.len() + self.under_way.len();
         let sum: u64 = self.took_us.iter().copied().chain(ages).sum();
-        Some(u32::try_from(sum / count as u64).unwrap_or(u32::MAX))
+        let mut sorted = Vec::from(self.took_us.clone());
+        sorted.sort_unstable();
+        let median = sorted[MEASURES / 2];
+        Some(u32::try_from(median.max(sum / count as u64)).unwrap_or(u32::MAX))
     }
 
     pub fn wake_at(&self) -> Option<Steady> {
