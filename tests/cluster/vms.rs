@@ -268,7 +268,10 @@ fn a_vm_survives_its_machine() {
     let found = next(&lines, "synced");
     assert!(found > written, "{found} after {written}");
     signal(next_host, "node run", "-TERM");
-    soon("the machine has stopped", || processes(next_host, "cairn").is_empty());
+    // The test's console has followed the guest, and stays.
+    soon("the machine has stopped", || {
+        processes(next_host, "cairn").len() == processes(next_host, "cairn vm console").len()
+    });
     let written = last(&lines);
     let third = all.iter().find(|other| other.name != host.name && other.name != next_host.name).unwrap();
     soon("the VM runs on the third machine", || {
