@@ -128,12 +128,11 @@ impl<C> Objecter<C> {
 
     #[inline(always)]
     fn accept(&mut self, submit: Submit<C>) -> Option<(ConnId, Frame)> {
-        let Submit { object, snaps, ops, data, flags, timeout, done } = submit;
         if let Some(why) = self.ended {
-            self.effects.push(Effect::Done(done, Err(self.end_error(why))));
+            self.effects.push(Effect::Done(submit.done, Err(self.end_error(why))));
             return None;
         }
-        let (tid, op) = self.new_request(object, snaps, ops, data, flags, timeout, Owner::Caller(done));
+        let (tid, op) = self.new_request(submit, Owner::Caller);
         self.send_and_keep(tid, op)
     }
 
@@ -142,35 +141,16 @@ impl<C> Objecter<C> {
     }
 
     /// Accepts a request and returns its tid. It may already be answered when this returns.
-    #[allow(clippy::too_many_arguments, reason = "the fields of a request")]
-    pub(super) fn start(
-        &mut self,
-        object: ObjectId,
-        snaps: Option<Arc<SnapContext>>,
-        ops: Vec<Op>,
-        data: Payload,
-        flags: OpFlags,
-        timeout: Option<Duration>,
-        owner: Owner<C>,
-    ) -> u64 {
-        let (tid, op) = self.new_request(object, snaps, ops, data, flags, timeout, owner);
+    pub(super) fn start(&mut self, submit: Submit<Owner<C>>) -> u64 {
+        let (tid, op) = self.new_request(submit, |owner| owner);
         let sent = self.send_and_keep(tid, op);
         self.push_frame(sent);
         tid
     }
 
-    #[allow(clippy::too_many_arguments, reason = "the fields of a request")]
     #[inline(always)]
-    fn new_request(
-        &mut self,
-        object: ObjectId,
-        snaps: Option<Arc<SnapContext>>,
-        ops: Vec<Op>,
-        data: Payload,
-        flags: OpFlags,
-        timeout: Option<Duration>,
-        owner: Owner<C>,
-    ) -> (u64, Box<Pending<C>>) {
+    fn new_request<D>(&mut self, submit: Submit<D>, owner: fn(D) -> Owner<C>) -> (u64, Box<Pending<C>>) {
+        let Submit { object, snaps, ops, data, flags, timeout, done } = submit;
         self.last_tid += 1;
         let tid = self.last_tid;
         let deadline = timeout.map(|timeout| self.now.steady + timeout);
@@ -199,7 +179,7 @@ impl<C> Objecter<C> {
             is_resent: false,
             deadline,
             timeout: timeout.unwrap_or_default(),
-            owner,
+            owner: owner(done),
         });
         self.recall_local_reads(&op);
         (tid, op)

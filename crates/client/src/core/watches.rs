@@ -3,7 +3,7 @@
 use super::limits::{NOTICES_KEPT, WATCH_PING_INTERVAL, WATCH_TIMEOUT_MS};
 use super::ops::Owner;
 use super::target::Target;
-use super::{ConnId, Effect, NoticeId, Objecter};
+use super::{ConnId, Effect, NoticeId, Objecter, Submit};
 use crate::io::{Notice, OpAnswer, OpError};
 use bytes::Bytes;
 use cairn_core::Steady;
@@ -90,7 +90,8 @@ impl<C> Objecter<C> {
     fn act(&mut self, object: ObjectId, cookie: u64, action: WatchAction, owner: Owner<C>) -> u64 {
         let ops = vec![OpKind::Watch { cookie, action }.into()];
         // Watches can be registered and ended in a full cluster too.
-        self.start(object, None, ops, Payload::default(), OpFlags::FULL_TRY, None, owner)
+        let (data, flags) = (Payload::default(), OpFlags::FULL_TRY);
+        self.start(Submit { object, snaps: None, ops, data, flags, timeout: None, done: owner })
     }
 
     /// Registers a watch, for the first time or again. Does nothing if a registration is in progress, because
