@@ -9,7 +9,14 @@ use crate::error::StoreError;
 use crate::index::Batch;
 use crate::limits::{CHECKPOINT_ENTRIES, CHECKPOINT_LOG_SHARE, REPLAY_BYTES_MAX};
 use crate::pace::TURN_BLOCKS;
-use crate::state::Freed;
+use crate::state::{Ahead, Freed};
+
+/// Changes are listed ahead during this last share (1 / n) of the way to a checkpoint. A transaction then lists as many of
+/// each kind, so they suffice for all.
+const AHEAD_SHARE: u64 = 16;
+/// Bytes of the log for each transaction between two such steps, and the most of these transactions.
+const STRIDE_LOG_BYTES: u64 = 16 << 20;
+const STRIDE_MAX: u64 = 16;
 
 /// State of the running checkpoint.
 #[derive(Debug, Default)]
@@ -26,6 +33,8 @@ pub struct Checkpointing {
     /// The last transaction that [`Engine::checkpoint_if_quiet`] has seen, and how many calls have seen it again.
     quiet: (u64, u64),
     throttle: Throttle,
+    /// Transaction after which [`Engine::list_ahead`] has its next step.
+    ahead_at: u64,
 }
 
 #[derive(Debug, Default)]
@@ -138,6 +147,23 @@ impl<D: Device> Engine<D> {
             || self.state.freed_blocks() > self.state.alloc.free_blocks() / 4 + 256
     }
 
+    /// Spreads the listing of deltas over the last transactions before a checkpoint. At its start, that would hold up all
+    /// requests for milliseconds.
+    #[inline(never)]
+    fn list_ahead(&mut self) {
+        let len = self.log.usage().1;
+        let stride = (len / STRIDE_LOG_BYTES).clamp(1, STRIDE_MAX);
+        let transactions = stride + self.last_seq - self.checkpointing.ahead_at;
+        self.checkpointing.ahead_at = self.last_seq + stride;
+        let is_near = |amount: u64, limit: u64| amount > limit - limit / AHEAD_SHARE;
+        if is_near(self.log.replay_bytes() * CHECKPOINT_LOG_SHARE, len.min(REPLAY_BYTES_MAX))
+            || is_near(self.state.dirty_entries() as u64, CHECKPOINT_ENTRIES as u64)
+        {
+            let most = (transactions.min(4 * stride) * AHEAD_SHARE) as usize;
+            self.state.list_ahead(Ahead { most, spared: (2 * AHEAD_SHARE * (stride - 1)) as usize });
+        }
+    }
+
     /// Whether nothing may be sequenced before a checkpoint has begun. That waits until all blocks are evicted, or it
     /// would wait for a hard disk to place them.
     pub(super) fn awaits_checkpoint(&self) -> bool {
@@ -168,6 +194,10 @@ impl<D: Device> Engine<D> {
                     self.log.trim(cut);
                 }
                 Step::InPlace { cut, batch, freed }
+            }
+            Step::None if self.last_seq >= self.checkpointing.ahead_at => {
+                self.list_ahead();
+                Step::None
             }
             Step::InPlace { cut, batch, freed } => {
                 let in_place = self.state.pending.is_checkpoint_in_place();
@@ -247,6 +277,7 @@ mod tests {
     use super::{CHECKPOINT_ENTRIES, TURN_BLOCKS};
     use crate::device::Wait;
     use crate::device::sim::SimDevice;
+    use crate::engine::runner::Inline;
     use crate::engine::{Engine, fixture};
     use crate::{Edit, Op};
     use bytes::Bytes;
@@ -329,6 +360,41 @@ mod tests {
             assert!(engine.wants_turns());
             hurry(&mut engine);
             assert!(written_blocks(&mut engine) >= 256);
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_finds_the_changes_listed_and_stores_the_last_of_each() {
+        const OBJECTS: u64 = 300;
+        let (mut engine, medium) = fixture::store(1 << 30);
+        engine.upgrade_to(cairn_types::Level(4)).unwrap();
+        let name = |step: u64| (step % OBJECTS).to_string();
+        let write = |step: u64| {
+            let version = Edit::SetXattrs(vec![("version".into(), step.to_le_bytes().to_vec().into())]);
+            let data = fixture::write(&name(step), 0, vec![step as u8; 4096]);
+            vec![data, Op::edit(fixture::PG, fixture::object(&name(step)), version)]
+        };
+        (0..OBJECTS).for_each(|step| fixture::commit(&mut engine, write(step)));
+        fixture::checkpoint(&mut engine);
+
+        let (before, mut step, mut unlisted) = (engine.counters().checkpoints, OBJECTS, Vec::new());
+        while engine.counters().checkpoints == before {
+            unlisted.push(engine.state.unlisted_heads());
+            fixture::commit(&mut engine, write(step));
+            step += 1;
+        }
+        assert_eq!(unlisted[unlisted.len() * 7 / 8], OBJECTS as usize, "too early");
+        assert!(unlisted.last() <= Some(&100), "{:?}", unlisted.last());
+
+        fixture::checkpoint(&mut engine);
+        let device = SimDevice::from_image(medium.image(), Default::default());
+        let mut engine = Engine::open(device, &Default::default(), Box::new(Inline::default())).unwrap();
+        for step in step - OBJECTS..step {
+            let stat = engine.stat(fixture::PG, &fixture::object(&name(step))).unwrap();
+            assert_eq!(
+                stat.xattrs.get("version").map(|version| version.to_vec()),
+                Some(step.to_le_bytes().into())
+            );
         }
     }
 

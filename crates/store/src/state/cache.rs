@@ -30,8 +30,12 @@ pub struct Cache<K, V> {
     places: BTreeMap<K, usize>,
     /// Where [`Self::guess`] has found a key, by its hash: the last two. A wrong hint only costs a search.
     hints: Vec<[u32; 2]>,
-    /// Places of the entries changed since the last batch was taken.
+    /// Places of the entries whose last change is neither in a batch nor in the list, the oldest first.
     changed: Vec<usize>,
+    /// More of them, which could not be listed ahead of their batch.
+    passed_over: Vec<usize>,
+    /// Number of deltas that were listed since the last batch was taken.
+    listed: usize,
     /// Places of those that the batch that is being committed writes to the table.
     committing: Vec<usize>,
     /// Keys that may have been created or removed since the last commit, with the generation of that.
@@ -61,6 +65,8 @@ struct Entry<K, V> {
     segment: u64,
     /// Whether the table is known to have the key, after all batches that were taken.
     is_in_table: bool,
+    /// Whether [`Cache::changed`] or [`Cache::passed_over`] has it.
+    is_changed: bool,
     referenced: bool,
     /// [`Cache::uses`] after its last use.
     used_at: u64,
@@ -81,6 +87,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
             places: BTreeMap::new(),
             hints: Vec::new(),
             changed: Vec::new(),
+            passed_over: Vec::new(),
+            listed: 0,
             committing: Vec::new(),
             unlisted: BTreeMap::new(),
             unfolded: BTreeMap::new(),
@@ -187,8 +195,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         let entry = self.entries.get_mut(place)?;
         let result = edit(&entry.key, entry.value.as_mut()?)?;
         self.uses += 1;
-        (entry.referenced, entry.used_at) = (true, self.uses);
-        if mem::replace(&mut entry.generation, generation) != generation {
+        (entry.referenced, entry.used_at, entry.generation) = (true, self.uses, generation);
+        if !mem::replace(&mut entry.is_changed, true) {
             self.changed.push(place);
         }
         Some(result)
@@ -214,6 +222,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
                 generation: 0,
                 segment: 0,
                 is_in_table,
+                is_changed: false,
                 referenced,
                 used_at,
             };
@@ -224,8 +233,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         let entry = &mut self.entries[place];
         let is_update = entry.is_in_table && value.is_some();
         let old = mem::replace(&mut entry.value, value);
-        (entry.referenced, entry.used_at) = (true, self.uses);
-        if mem::replace(&mut entry.generation, generation) != generation {
+        (entry.referenced, entry.used_at, entry.generation) = (true, self.uses, generation);
+        if generation != 0 && !mem::replace(&mut entry.is_changed, true) {
             self.changed.push(place);
         }
         if known.is_some() {
@@ -264,10 +273,12 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 
     /// Number of entries changed since the last batch was taken.
     pub fn dirty_len(&self) -> usize {
-        self.changed.len()
+        self.changed.len() + self.passed_over.len() + self.listed
     }
 
+    /// Their keys, in a cache that lists nothing ahead.
     pub fn changed_keys(&self) -> Vec<K> {
+        debug_assert_eq!(self.changed.len(), self.dirty_len());
         self.changed.iter().map(|place| self.entries[*place].key.clone()).collect()
     }
 
@@ -340,9 +351,16 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 mod tests {
     use super::*;
 
+    impl<K, V> Cache<K, V> {
+        pub fn unlisted_changes(&self) -> usize {
+            self.changed.len()
+        }
+    }
+
     impl Cache<u32, u32> {
         fn take_dirty(&mut self) -> Changed<u32, u32> {
             self.committing = mem::take(&mut self.changed);
+            self.committing.iter().for_each(|place| self.entries[*place].is_changed = false);
             self.begin_commit()
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A write only adds to the newer ones, so it never reads a page. They reach the index [as deltas](super::delta_list).
 
-use super::delta_list::DeltaList;
+use super::delta_list::{Ahead, DeltaList};
 use crate::error::StoreError;
 use crate::format::deltas::{ChecksumDelta, Kind};
 use crate::index::{Appended, ChecksumChanges, ChecksumPage, Index, Snapshot};
@@ -25,7 +25,7 @@ const CACHED_BYTES: usize = size_of::<ChecksumPage>() + 128;
 struct Newer {
     crc: u32,
     place: u16,
-    /// Whether a batch has taken it as a delta.
+    /// Whether the list has it.
     is_listed: bool,
 }
 
@@ -86,9 +86,12 @@ impl Page {
 #[derive(Debug, Default)]
 pub struct Checksums {
     pages: FxHashMap<u64, Page>,
-    /// Pages that have changed since the last batch was taken, and how often.
+    /// Pages with checksums that are not listed, the oldest first, and more of them, which the next batch folds.
     changed: Vec<u64>,
+    dense: Vec<u64>,
+    /// Numbers of the checksums that were set and listed since the last batch was taken.
     changes: usize,
+    listed: usize,
     /// Pages that need a segment of the list.
     unfolded: BTreeSet<u64>,
     /// The page from which folding continues.
@@ -219,6 +222,35 @@ impl Checksums {
         self.changes
     }
 
+    /// Lists some of the oldest changes ahead of their batch.
+    pub fn list_ahead(&mut self, ahead: Ahead) {
+        self.list_pages(ahead.of(self.changed.len()));
+    }
+
+    fn list_pages(&mut self, count: usize) {
+        let (segment, mut new) = (self.list.open(), Vec::new());
+        for number in self.changed.drain(..count) {
+            let Some(page) = self.pages.get_mut(&number) else { continue };
+            if page.newer.len() >= DENSE {
+                self.dense.push(number);
+                continue;
+            }
+            page.is_changed = false;
+            new.clear();
+            for newer in page.newer.iter_mut().filter(|newer| !newer.is_listed) {
+                newer.is_listed = true;
+                new.push((newer.place, newer.crc));
+            }
+            ChecksumDelta::encode(self.list.buffer(), number, &new);
+            self.listed += new.len();
+            if page.segment == 0 {
+                page.segment = segment;
+                self.list.hold(segment);
+                self.unfolded.insert(number);
+            }
+        }
+    }
+
     /// Takes the deltas and the pages to fold for a batch. The list should stay within `aim_bytes`, and what is not
     /// folded within `bound_bytes` of memory.
     pub fn take_changes(
@@ -226,29 +258,11 @@ impl Checksums {
         aim_bytes: u64,
         bound_bytes: usize,
     ) -> (Appended, Vec<(u64, ChecksumChanges)>) {
-        let (segment, mut listed, mut new) = (self.list.begin(), 0_usize, Vec::new());
         self.changes = 0;
-        for number in mem::take(&mut self.changed) {
-            let Some(page) = self.pages.get_mut(&number) else { continue };
-            page.is_changed = false;
-            if page.newer.len() >= DENSE {
-                self.fold(number);
-                continue;
-            }
-            new.clear();
-            for newer in page.newer.iter_mut().filter(|newer| !newer.is_listed) {
-                newer.is_listed = true;
-                new.push((newer.place, newer.crc));
-            }
-            ChecksumDelta::encode(self.list.buffer(), number, &new);
-            listed += new.len();
-            if page.segment == 0 {
-                page.segment = segment;
-                self.list.hold(segment);
-                self.unfolded.insert(number);
-            }
-        }
-        let mut due = self.list.due(self.unfolded.len(), aim_bytes).max(listed.div_ceil(CHANGES_PER_FOLD));
+        self.list_pages(self.changed.len());
+        mem::take(&mut self.dense).into_iter().for_each(|number| self.fold(number));
+        let folds = mem::take(&mut self.listed).div_ceil(CHANGES_PER_FOLD);
+        let mut due = self.list.due(self.unfolded.len(), aim_bytes).max(folds);
         while (due > 0 || self.unfolded_bytes() > bound_bytes)
             && let Some(&number) = self.unfolded.range(self.hand..).next().or(self.unfolded.first())
         {
@@ -263,6 +277,7 @@ impl Checksums {
     fn fold(&mut self, number: u64) {
         let Some(page) = self.pages.get_mut(&number) else { return };
         let newer = mem::take(&mut page.newer);
+        page.is_changed = false;
         self.newer -= newer.len();
         page.folding = Some(newer.iter().map(|newer| (newer.place, newer.crc)).collect());
         self.folding.push(number);

@@ -13,6 +13,20 @@ const PART_BYTES: usize = 61 << 10;
 /// Most bytes of one delta.
 pub const DELTA_BYTES_MAX: usize = 2 << 10;
 
+/// How many changes to list before their checkpoint begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Ahead {
+    pub most: usize,
+    /// So many are left to the checkpoint. Where few entries change, each would otherwise be listed again and again.
+    pub spared: usize,
+}
+
+impl Ahead {
+    pub(super) fn of(self, changed: usize) -> usize {
+        changed.saturating_sub(self.spared).min(self.most)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Segment {
     /// Number of entries that are not folded and need it.
@@ -25,13 +39,14 @@ pub struct DeltaList {
     /// Number of the first segment, from 1.
     first: u64,
     segments: VecDeque<Segment>,
-    /// The last segment, until it is finished.
+    /// Whether the last segment is not finished, and its content until then.
+    is_open: bool,
     parts: Vec<Vec<u8>>,
 }
 
 impl Default for DeltaList {
     fn default() -> Self {
-        DeltaList { first: 1, segments: VecDeque::new(), parts: Vec::new() }
+        DeltaList { first: 1, segments: VecDeque::new(), is_open: false, parts: Vec::new() }
     }
 }
 
@@ -41,12 +56,14 @@ impl DeltaList {
         if last == 0 {
             return DeltaList::default();
         }
-        DeltaList { first: last, segments: [Segment { users, bytes }].into(), parts: Vec::new() }
+        DeltaList { first: last, segments: [Segment { users, bytes }].into(), ..DeltaList::default() }
     }
 
-    /// Begins a segment, and returns its number.
-    pub fn begin(&mut self) -> u64 {
-        self.segments.push_back(Segment::default());
+    /// Returns the number of the new segment, which begins with the first call.
+    pub fn open(&mut self) -> u64 {
+        if !std::mem::replace(&mut self.is_open, true) {
+            self.segments.push_back(Segment::default());
+        }
         self.first + self.segments.len() as u64 - 1
     }
 
@@ -80,7 +97,8 @@ impl DeltaList {
 
     /// Ends the new segment. Returns what the index has to change.
     pub fn finish(&mut self) -> Appended {
-        let (segment, bytes) = (self.first + self.segments.len() as u64 - 1, self.new_bytes());
+        let (segment, bytes) = (self.open(), self.new_bytes());
+        self.is_open = false;
         self.segments.back_mut().into_iter().for_each(|last| last.bytes = bytes);
         let (mut parts, mut has_removed) = (std::mem::take(&mut self.parts), false);
         while let Some(removed) = self.segments.pop_front_if(|segment| segment.users == 0) {

@@ -26,6 +26,7 @@ mod spans;
 mod walk;
 
 pub use apply::{Freed, Misfit};
+pub use delta_list::Ahead;
 pub use fast_path::FastTarget;
 pub use journal_entries::{JournalEntries, JournalRun};
 pub use locate::Located;
@@ -497,6 +498,22 @@ impl State {
         let left = self.cache_bytes.saturating_sub(others).max(self.cache_bytes / 4);
         self.families.bound_bytes = left - self.checksums.cached_bytes().min(left / 4);
         left - self.families.bytes().min(left / 4 * 3)
+    }
+
+    /// Does a part of the work of [`Self::take_batch`], for which all transactions wait.
+    pub fn list_ahead(&mut self, ahead: Ahead) {
+        if self.delta_aim_bytes() == 0 || self.is_converting() {
+            return;
+        }
+        self.heads.list_ahead(ahead);
+        self.shards.list_ahead(ahead);
+        self.families.list_ahead(ahead);
+        self.checksums.list_ahead(ahead);
+    }
+
+    #[cfg(test)]
+    pub fn unlisted_heads(&self) -> usize {
+        self.heads.unlisted_changes()
     }
 
     /// Takes everything changed since the last batch as a new batch. After it, the log continues with

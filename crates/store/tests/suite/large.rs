@@ -97,14 +97,25 @@ fn damage_is_found_by_a_checksum_that_comes_late() {
     assert_eq!(store.read(&name(5), 8 * BLOCK, BLOCK).unwrap(), blocks(0, 1));
 }
 
-/// Overwrites, discards and removals, with frequent checkpoints and restarts.
-fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
+/// Steps of a churn between two restarts, and on average between two requested checkpoints.
+#[derive(Clone, Copy)]
+struct Gaps {
+    restarts: u64,
+    checkpoints: u64,
+}
+
+const FREQUENT: Gaps = Gaps { restarts: 150, checkpoints: 6 };
+/// The log begins the checkpoints, so changes are listed ahead of them.
+const RARE: Gaps = Gaps { restarts: 1_200, checkpoints: 100_000 };
+
+/// Overwrites, discards and removals, with checkpoints and restarts.
+fn churn(seed: u64, gaps: Gaps, canary: Option<Canary>) -> Result<(), String> {
     const OBJECTS: u64 = 24;
     let (mut store, mut rng) = (filled(OBJECTS, Level(4)), SplitMix64::new(seed));
     let mut stamps: BTreeMap<(u64, u64), u8> = BTreeMap::new();
     let mut versions: BTreeMap<u64, u8> = BTreeMap::new();
     Canary::set(canary);
-    for step in 1..=1_500_u64 {
+    for step in 1..=10 * gaps.restarts {
         let (number, block, stamp) = (rng.below(OBJECTS), rng.below(8) * 128, step as u8);
         let ops = match rng.below(40) {
             0 => {
@@ -124,10 +135,10 @@ fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
             }
         };
         store.run(ops).map_err(|error| error.to_string())?;
-        if rng.one_in(6) {
+        if rng.one_in(gaps.checkpoints) {
             store.checkpoint();
         }
-        if !step.is_multiple_of(150) {
+        if !step.is_multiple_of(gaps.restarts) {
             continue;
         }
         store = sim_store::open(store.device.power_cut(&Cut::LoseAll)).map_err(|error| error.to_string())?;
@@ -148,13 +159,14 @@ fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
 #[test]
 fn deltas_outlast_restarts_and_never_hide_a_newer_value() {
     for seed in seeds::range(1..4) {
-        assert_eq!(churn(seed, None), Ok(()), "seed {seed}");
+        assert_eq!(churn(seed, FREQUENT, None), Ok(()), "seed {seed}");
+        assert_eq!(churn(seed, RARE, None), Ok(()), "seed {seed}");
     }
 }
 
 #[test]
 fn deltas_that_count_after_their_fold_are_found() {
-    assert!((1..10).any(|seed| churn(seed, Some(Canary::FoldedDeltasCount)).is_err()));
+    assert!((1..10).any(|seed| churn(seed, FREQUENT, Some(Canary::FoldedDeltasCount)).is_err()));
 }
 
 /// More shards than one round converts, a quarter of them with a clone, in a store that is nine tenths full.

@@ -10,7 +10,7 @@ use crate::format::deltas::{EntryDelta, Kind};
 use crate::format::family::Family;
 use crate::format::values::{Head, ShardKey};
 use crate::index::{Appended, Index, Stored};
-use crate::state::delta_list::{DELTA_BYTES_MAX, DeltaList};
+use crate::state::delta_list::{Ahead, DELTA_BYTES_MAX, DeltaList};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::mem;
@@ -123,6 +123,7 @@ impl<K: Ord + Clone, V: Deferred<Key = K>> Cache<K, V> {
                 generation,
                 segment,
                 is_in_table,
+                is_changed: false,
                 referenced,
                 used_at,
             });
@@ -132,37 +133,61 @@ impl<K: Ord + Clone, V: Deferred<Key = K>> Cache<K, V> {
         Ok(())
     }
 
+    /// Lists some of the oldest changes ahead of their batch.
+    pub fn list_ahead(&mut self, ahead: Ahead) {
+        let mut changed = mem::take(&mut self.changed);
+        for place in changed.drain(..ahead.of(changed.len())) {
+            if !self.list_delta(place) {
+                self.passed_over.push(place);
+            }
+        }
+        self.changed = changed;
+    }
+
+    /// Returns false if the change of this entry cannot be a delta.
+    #[inline]
+    fn list_delta(&mut self, place: usize) -> bool {
+        let entry = &mut self.entries[place];
+        let is_short = |value: &&V| (self.cost)(&entry.key, Some(value)) <= DELTA_BYTES_MAX;
+        let delta = entry.value.as_deref().filter(is_short).filter(|value| value.has_delta());
+        if delta.is_none() || !entry.is_in_table {
+            return false;
+        }
+        let segment = self.list.open();
+        V::encode(self.list.buffer(), &entry.key, delta);
+        self.list.hold(segment);
+        match mem::replace(&mut entry.segment, segment) {
+            0 => _ = self.unfolded.insert(entry.key.clone(), place),
+            older => self.list.release(older),
+        }
+        entry.is_changed = false;
+        self.listed += 1;
+        true
+    }
+
     /// Takes the deltas for a batch, and the entries that it writes to the table, in order. The list should stay within
     /// `aim_bytes`.
     pub fn take_changes(&mut self, aim_bytes: u64) -> (Appended, Changed<K, V>) {
-        let (segment, mut deltas) = (self.list.begin(), 0_usize);
         let writes_none = aim_bytes == 0;
-        for place in mem::take(&mut self.changed) {
+        for place in mem::take(&mut self.passed_over).into_iter().chain(mem::take(&mut self.changed)) {
+            if !writes_none && self.list_delta(place) {
+                continue;
+            }
             let entry = &mut self.entries[place];
-            let is_short = |value: &&V| (self.cost)(&entry.key, Some(value)) <= DELTA_BYTES_MAX;
-            let delta = entry.value.as_deref().filter(is_short).filter(|value| value.has_delta());
-            let delta = delta.filter(|_| entry.is_in_table && !writes_none);
-            // Without a delta, too: the list may have an older one, although the entry is folded.
-            if delta.is_some() || !(writes_none || crate::Canary::FoldedDeltasCount.is_on()) {
-                V::encode(self.list.buffer(), &entry.key, delta);
+            // The list may have an older delta, although the entry is folded.
+            if !(writes_none || crate::Canary::FoldedDeltasCount.is_on()) {
+                V::encode(self.list.buffer(), &entry.key, None);
             }
             let older = mem::take(&mut entry.segment);
             if older != 0 {
                 self.list.release(older);
-            }
-            if delta.is_none() {
                 self.unfolded.remove(&entry.key);
-                self.committing.push(place);
-                continue;
             }
-            if older == 0 {
-                self.unfolded.insert(entry.key.clone(), place);
-            }
-            entry.segment = segment;
-            self.list.hold(segment);
-            deltas += 1;
+            entry.is_changed = false;
+            self.committing.push(place);
         }
-        let mut due = self.list.due(self.unfolded.len(), aim_bytes).max(deltas.div_ceil(DELTAS_PER_FOLD));
+        let folds = mem::take(&mut self.listed).div_ceil(DELTAS_PER_FOLD);
+        let mut due = self.list.due(self.unfolded.len(), aim_bytes).max(folds);
         if self.bytes > self.bound_bytes / 8 * 7 {
             // A full cache keeps half of its room for what is only read.
             let room = self.bound_bytes / 2 / (self.bytes / self.entries.len().max(1)).max(1);
