@@ -108,12 +108,12 @@ def parse():
     add("--no-read-cache", action="store_true", help="turn off the read cache of cairn's OSDs; Vitastor has none")
     add("--vitastor", type=prefix, metavar="PREFIX", help="where Vitastor is installed, such as /usr")
     add("--other", type=program, metavar="FILE", help="another build of cairn, measured through its library")
-    add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without peers")
+    add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without Ceph")
     add("--coding", action="store_true", help="use six OSDs, add the system 'coded', and give Ceph a 4+2 data pool")
     add("--one-osd", action="store_true", help="use one OSD that keeps no data, so that 64 GiB fit into memory")
     options = parser.parse_args()
     absent = {"other": not options.other and "needs --other", "ceph": options.hosts and "cannot run with --hosts"}
-    absent["vitastor"] = absent["ceph"] or not options.vitastor and "needs --vitastor"
+    absent["vitastor"] = not options.vitastor and "needs --vitastor"
     absent["coded"] = not options.coding and "needs --coding"
     if options.coding and (options.hosts or options.vitastor):
         parser.error("--coding cannot run with --hosts or --vitastor")

@@ -10,9 +10,10 @@ RATIOS = {
     ("nbd", "library"): {},
     ("library", "ceph"): {"write1": 4.5, "write32": 8.5},
     ("vhost", "ceph"): {"read1": 2.9, "read32": 5.3, "write1": 4.5, "write32": 8.5, **dict.fromkeys(CLONES, 2.0)},
-    ("library", "vitastor"): dict(zip(SIX_LOADS, (1.25, 1.25, 1.0, 1.2, 1.5, 1.6)), write64k=1.0, sustained=1.0)
+    ("library", "vitastor"): dict(zip(SIX_LOADS, (1.5, 1.6, 2.0, 1.8, 2.0, 2.0)), sustained=1.6)
+    | dict.fromkeys(("write8k", "write32k", "write64k"), 1.3)
     | dict.fromkeys(FLOODS, 5.0),
-    ("vhost", "vitastor"): dict.fromkeys([*CLONES, "thin"], 1.0),
+    ("vhost", "vitastor"): dict.fromkeys([*CLONES, "thin"], 1.0) | {"mix": 1.6},
     ("library", "other"): {},
     ("library", "plain"): {},
 }
