@@ -1,8 +1,9 @@
 //! The lock of an image: gateways are killed, rejected, or stopped while they wait, and must leave nothing
 //! behind.
 
+use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
-use crate::harness::{Cluster, report_time, soon, tools};
+use crate::harness::{Cluster, SOON, report_time, soon, tools};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStderr, Stdio};
@@ -56,6 +57,33 @@ fn a_killed_gateway_is_fenced_and_replaced() {
     cluster.refused(&["object", "ls", "vms"], "is in the blocklist");
     cluster.ok(&["osd", "blocklist", "rm", &host]);
     cluster.ok(&["object", "ls", "vms"]);
+    assert_eq!(cluster.status().unwrap()["osd"]["up"], 3);
+}
+
+#[test]
+fn a_gateway_that_shares_memory_with_osds_loses_nothing_when_it_is_killed_or_fenced() {
+    let cluster = Cluster::up("1GiB");
+    cluster.ok(&["image", "create", "vms/a", "--size", "64MiB"]);
+    let busy = |served: &Served, blocks| {
+        let load = Load::start(&served.socket, blocks);
+        load.wait_for_answers(2000, SOON);
+        assert!(served.shares_memory());
+        load
+    };
+    let mut killed = Served::start(&cluster, "vms/a");
+    let load = busy(&killed, Blocks::zeros(4096));
+    killed.kill();
+    let mut blocks = load.stop().blocks;
+
+    let mut fenced = Served::start(&cluster, "vms/a");
+    blocks.verify(&fenced.socket);
+    let load = busy(&fenced, blocks);
+    // It reads no answer from its rings any more.
+    fenced.signal(Signal::STOP);
+    let next = Served::start(&cluster, "vms/a");
+    fenced.kill();
+    load.stop().blocks.verify(&next.socket);
+    assert_eq!(cluster.json(&["osd", "blocklist", "ls"])["blocklist"].as_array().unwrap().len(), 2);
     assert_eq!(cluster.status().unwrap()["osd"]["up"], 3);
 }
 

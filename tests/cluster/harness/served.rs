@@ -117,6 +117,13 @@ impl Served {
         Served { child, socket }
     }
 
+    /// Whether it has a ring of memory with an OSD.
+    pub fn shares_memory(&self) -> bool {
+        std::fs::read_to_string(format!("/proc/{}/maps", self.child.id()))
+            .unwrap()
+            .contains("memfd:cairn-lane")
+    }
+
     /// The NBD URI of the image.
     pub fn uri(&self) -> String {
         format!("nbd+unix:///?socket={}", self.socket.display())
