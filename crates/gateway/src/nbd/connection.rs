@@ -385,6 +385,7 @@ async fn transmission<D: BlockDevice, S: AsyncRead + AsyncWrite + Unpin>(
             sent = send(&mut writer, &mut outbox), if !outbox.is_empty() || unflushed => match sent {
                 // TLS may hold bytes back until it is flushed.
                 Ok(len) => {
+                    polling::hand_over();
                     unflushed = len > 0;
                     outbox.advance(len);
                     in_flight.sent(outbox.sent_bytes());

@@ -154,6 +154,7 @@ impl<'a, D: BlockDevice> Session<'a, D> {
         for (index, queue) in self.queues.iter().enumerate() {
             if self.engine.needs_interrupt(index, ram) {
                 queue.interrupt();
+                cairn_net::polling::hand_over();
             }
         }
         Ok(())

@@ -25,11 +25,16 @@ use tokio::task::JoinHandle;
 const WATCHED_FOR: Duration = Duration::from_millis(2);
 /// Most sources that are watched. A thread with more is busy anyway.
 const SOURCES_MAX: usize = 64;
-/// Time after an event from a socket during which sockets are asked all the time. Otherwise that system call is made once
+/// Time after an event from a socket during which sockets are asked all the time. After it, that system call is made once
 /// in a window.
 const SOCKETS_BUSY_FOR: Duration = Duration::from_millis(10);
+/// Time without such an event from which they are asked only as often as timers can expire.
+const SOCKETS_SILENT_AFTER: Duration = Duration::from_secs(1);
+const SILENT_SOCKETS_EVERY: Duration = Duration::from_millis(1);
 /// If the poller gets its next turn within this time, the thread has had no other task.
 const EMPTY_ROUND: Duration = Duration::from_nanos(400);
+/// Length of a turn, in multiples of the time for which the thread has had no other task.
+const TURN_GROWTH: u32 = 7;
 
 /// Memory that another process or the kernel changes.
 pub trait Source: Send + Sync {
@@ -54,12 +59,12 @@ struct Watched {
 
 struct Poller {
     policy: Policy,
-    is_crowded: fn() -> bool,
+    idle: fn() -> isize,
     is_polling: bool,
     /// The poller's task, while it sleeps.
     sleeper: Option<Waker>,
     watched: Vec<Watched>,
-    sockets_busy_until: Instant,
+    socket_heard_at: Instant,
     sockets_asked_at: Instant,
     /// End of the last turn, and of the last one after which another task has run.
     yielded_at: Instant,
@@ -77,14 +82,26 @@ pub fn heard(medium: Medium) -> Instant {
         let Some(poller) = poller else { return };
         poller.policy.heard(now);
         if medium == Medium::Socket {
-            poller.sockets_busy_until = now + SOCKETS_BUSY_FOR;
+            poller.socket_heard_at = now;
         }
-        if !poller.is_polling && poller.policy.poll_until(now, poller.is_crowded).is_some() {
-            poller.is_polling = true;
-            poller.sleeper.take().into_iter().for_each(Waker::wake);
-        }
+        poller.begin_if_due(now);
     });
     now
+}
+
+/// Notes that the last request waits for a device, whose result will be [`heard`] next.
+pub fn expect_result(now: Instant) {
+    POLLER.with_borrow_mut(|poller| {
+        let Some(poller) = poller else { return };
+        poller.policy.expect_result();
+        poller.begin_if_due(now);
+    });
+}
+
+/// Notes that an answer has woken a guest or another program, from which the next request will come. Unless processors are
+/// idle, the thread sleeps until then: the kernel would let the other one wait behind it.
+pub fn hand_over() {
+    POLLER.with_borrow_mut(|poller| poller.iter_mut().for_each(|poller| poller.policy.hand_over()));
 }
 
 /// Asks the poller to wake the task when `source` is ready, or when it ends to watch it. If this returns false, the task
@@ -107,19 +124,32 @@ pub fn watch(source: &Arc<dyn Source>, heard_at: Instant, cx: &Context<'_>) -> b
 }
 
 impl Poller {
+    fn begin_if_due(&mut self, now: Instant) {
+        if !self.is_polling && self.policy.poll_until(now, self.idle).is_some() {
+            // The runtime has asked the sockets before it woke the thread.
+            (self.is_polling, self.sockets_asked_at) = (true, now);
+            self.sleeper.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
     /// One turn of the poller's task. `is_wanted` tells of work that the runtime takes up only when it has no ready task.
     fn turn(&mut self, cx: &mut Context<'_>, is_wanted: impl Fn() -> bool) {
         let mut now = Instant::now();
-        let Some(until) = self.policy.poll_until(now, self.is_crowded) else {
+        let Some(until) = self.policy.poll_until(now, self.idle) else {
             (self.is_polling, self.sleeper) = (false, Some(cx.waker().clone()));
             return self.wake(|_| true);
         };
         if now > self.yielded_at + EMPTY_ROUND {
             self.alone_since = now;
         }
-        let sockets_due = if now < self.sockets_busy_until { now } else { self.sockets_asked_at + WINDOW };
-        // The runtime does not tell whether other tasks are ready. So turns begin short, and double while none has run.
-        let end = (now + (now - self.alone_since)).min(until).min(sockets_due);
+        let sockets_due = match now - self.socket_heard_at {
+            silence if silence < SOCKETS_BUSY_FOR => now,
+            silence if silence < SOCKETS_SILENT_AFTER => self.sockets_asked_at + WINDOW,
+            _ => self.sockets_asked_at + SILENT_SOCKETS_EVERY,
+        };
+        // The runtime does not tell whether other tasks are ready. So turns begin short, and grow while none has run.
+        // They must be few, since it asks the sockets after each 61.
+        let end = (now + TURN_GROWTH * (now - self.alone_since)).min(until).min(sockets_due);
         while now < end && !is_wanted() && !self.watched.iter().any(|watched| watched.source.is_ready()) {
             std::hint::spin_loop();
             now = Instant::now();
@@ -165,18 +195,18 @@ impl Drop for Running {
 
 /// Runs `work` beside a poller. It must be the main future of a runtime with one thread.
 pub(crate) async fn beside(work: Pin<&mut dyn Future<Output = ()>>) {
-    beside_with(work, is_crowded).await;
+    beside_with(work, processors::idle_processors).await;
 }
 
-async fn beside_with(mut work: Pin<&mut dyn Future<Output = ()>>, is_crowded: fn() -> bool) {
+async fn beside_with(mut work: Pin<&mut dyn Future<Output = ()>>, idle: fn() -> isize) {
     let now = Instant::now();
     POLLER.set(Some(Poller {
         policy: Policy::new(now),
-        is_crowded,
+        idle,
         is_polling: false,
         sleeper: None,
         watched: Vec::new(),
-        sockets_busy_until: now,
+        socket_heard_at: now,
         sockets_asked_at: now,
         yielded_at: now,
         alone_since: now,

@@ -15,12 +15,16 @@ static PROCESSORS: LazyLock<Option<Processors>> = LazyLock::new(|| {
     File::open("/proc/loadavg").ok().filter(|_| count > 1).map(|loadavg| Processors { loadavg, count })
 });
 
-/// Whether more threads can run than there are processors, or that is unknown.
-pub(crate) fn is_crowded() -> bool {
-    let Some(Processors { loadavg, count }) = &*PROCESSORS else { return true };
+/// Processors for which no thread is ready. It is negative if threads wait for one, or if that is unknown.
+pub(super) fn idle_processors() -> isize {
+    let Some(Processors { loadavg, count }) = &*PROCESSORS else { return -1 };
     let mut line = [0; 128];
     let len = loadavg.read_at(&mut line, 0).unwrap_or(0);
-    runnable(&line[..len]).is_none_or(|runnable| runnable > *count)
+    runnable(&line[..len]).map_or(-1, |runnable| count.cast_signed() - runnable.cast_signed())
+}
+
+pub(crate) fn is_crowded() -> bool {
+    idle_processors() < 0
 }
 
 fn runnable(loadavg: &[u8]) -> Option<usize> {

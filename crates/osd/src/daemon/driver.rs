@@ -376,6 +376,9 @@ impl Shared {
             polling::heard(polling::Medium::Memory);
         }
         self.run(inner);
+        if !inner.disk.as_ref()?.is_idle() {
+            polling::expect_result(now);
+        }
         due
     }
 

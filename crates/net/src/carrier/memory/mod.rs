@@ -96,6 +96,7 @@ impl MemoryStream {
         let mut available = self.reader.available()?;
         if available == Some(0) {
             if polling::watch(&self.incoming, self.heard_at, cx) {
+                self.sleeps = self.sleeps.saturating_sub(self.reader.withdraw_sleep().into());
                 return Poll::Pending;
             }
             self.free_pages_when_due(cx);

@@ -66,6 +66,12 @@ impl Ring {
         self.field(field).store(value, Release);
         // With the one in `announce_sleep`: either the peer sees the value, or this side sees that it sleeps.
         fence(SeqCst);
+        self.take_sleep(sleeps)
+    }
+
+    /// Clears an announcement, and returns whether there was one.
+    #[inline]
+    fn take_sleep(&self, sleeps: Field) -> bool {
         self.field(sleeps).load(Relaxed) != 0 && self.field(sleeps).swap(0, Relaxed) != 0
     }
 
@@ -187,5 +193,11 @@ impl Reader {
     /// Asks to be woken for the next bytes. Returns whether that is a new request. The caller must look once more.
     pub(super) fn announce_sleep(&self) -> bool {
         self.ring.announce_sleep(Field::ReaderSleeps)
+    }
+
+    /// Spares the writer its system call. Returns whether it had not taken the request yet.
+    #[inline]
+    pub(super) fn withdraw_sleep(&self) -> bool {
+        self.ring.take_sleep(Field::ReaderSleeps)
     }
 }
