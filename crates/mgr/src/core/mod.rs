@@ -341,7 +341,8 @@ impl Mgr {
                 }
             }
         }
-        self.osds.retain(|osd, _| map.osds.contains_key(osd));
+        // The figures of a destroyed OSD would count for its next disk.
+        self.osds.retain(|osd, _| map.osds.get(osd).is_some_and(|info| !info.is_destroyed()));
         self.groups.retain(&map);
         self.osd_map = Some(map);
         Ok(())

@@ -344,9 +344,14 @@ fn unconfirmed_groups_become_stale_and_removed_ones_disappear() {
     map.epoch = Epoch(12);
     map.pools.clear();
     map.osds.remove(&OsdId(1));
-    tell(&mut mgr, 0, Event::OsdMaps { full: Some(map), increments: Vec::new() });
+    tell(&mut mgr, 0, Event::OsdMaps { full: Some(map.clone()), increments: Vec::new() });
     let digest = mgr.digest(now(0));
     assert_eq!((digest.pg_total(), digest.osds.len(), digest.pools.len()), (0, 1, 0));
+
+    map.epoch = Epoch(13);
+    map.osds.get_mut(&OsdId(0)).unwrap().uuid = None;
+    tell(&mut mgr, 0, Event::OsdMaps { full: Some(map), increments: Vec::new() });
+    assert!(mgr.digest(now(0)).osds.is_empty(), "it is destroyed");
 }
 
 #[test]
