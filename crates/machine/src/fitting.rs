@@ -44,7 +44,14 @@ impl Resources {
                 memory_bytes / MEMORY_PER_OSD / disks,
                 format!("the machine has {} GiB of memory{shared}", memory_bytes >> 30),
             ),
-            (disk_bytes / STORE_BYTES_MIN, format!("the disk has {} GiB", disk_bytes >> 30)),
+            (
+                disk_bytes / STORE_BYTES_MIN,
+                format!(
+                    "the disk has {} GiB, and each of several needs {}",
+                    disk_bytes >> 30,
+                    STORE_BYTES_MIN >> 30
+                ),
+            ),
             (COUNT_MAX, "more gain little".to_owned()),
         ];
         let (most, bound) = bounds.into_iter().min_by_key(|(most, _)| *most).expect("there are some");

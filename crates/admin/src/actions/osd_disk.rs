@@ -328,7 +328,7 @@ impl Action for Replace {
         if let Some(layout) = admin.layout_of_up() {
             if self.device.is_some() || osds.len() > 1 {
                 return Err(invalid(
-                    "the OSDs of `cairn up` are files: name one OSD, and the --size of its new file",
+                    "with `cairn up`, a replaced OSD gets a file: name one OSD, and the --size of that file",
                 ));
             }
             let plan = ReplaceOsd::new(osd, disk).allow_degraded(self.allow_degraded).without_agents();
@@ -397,7 +397,7 @@ async fn replace_file(
         format!("{osd} has a new file, and all its data.")
     } else {
         format!(
-            "The file of {osd} is removed. `{} --size 10GiB` gives it a new one.",
+            "{osd} has no store any more. `{} --size 10GiB` gives it a new file.",
             ReplaceOsd::command(&[osd])
         )
     };

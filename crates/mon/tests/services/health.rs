@@ -573,7 +573,7 @@ fn a_destroyed_osd_is_neither_started_nor_destroyed_again() {
     cluster.ok(Request::Osd(OsdCommand::Destroy { osd: OsdId(2), confirmed: true }));
     assert_eq!(
         read(&cluster, Some(&digest())).checks[&HealthCode::OsdDown].next_step,
-        "a destroyed OSD cannot start; replace it: `cairn osd create --id 2`"
+        "a destroyed OSD cannot start; replace it: remove its store, then `cairn osd create --id 2`"
     );
 }
 

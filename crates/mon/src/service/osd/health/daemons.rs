@@ -135,8 +135,10 @@ fn replacement(view: View<'_>, topology: &Topology, osds: &[OsdId]) -> String {
             format!("`cairn osd replace {} --with {} --device PATH`", osds[0].0, with.join(","))
         }
         true => format!("`cairn osd replace {id} --device PATH`"),
-        false if are_destroyed(view, osds) => format!("`cairn osd create --id {id}`"),
-        false => format!("`cairn osd destroy {id} --yes`, then `cairn osd create --id {id}`"),
+        false if are_destroyed(view, osds) => format!("remove its store, then `cairn osd create --id {id}`"),
+        false => {
+            format!("`cairn osd destroy {id} --yes`, remove its store, then `cairn osd create --id {id}`")
+        }
     }
 }
 
