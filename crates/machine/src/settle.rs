@@ -71,6 +71,8 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::PoolNearFull,
         HealthCode::PoolTooFewPgs,
         HealthCode::PoolNoRedundancy,
+        HealthCode::PoolMinSize,
+        HealthCode::PoolSharedDisk,
         HealthCode::PoolAppNotEnabled,
         HealthCode::TooFewOsds,
         HealthCode::TooManyPgs,
@@ -78,6 +80,11 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::NodeNoRack,
         HealthCode::MonPlacement,
         HealthCode::RecentCrash,
+        HealthCode::NodeMaintenance,
+        HealthCode::NodeDiskLow,
+        HealthCode::DeviceHealth,
+        HealthCode::OsdTooManyRepairs,
+        HealthCode::OsdReadErrors,
         HealthCode::ObjectMisplaced,
         HealthCode::PgNotScrubbed,
         HealthCode::NotifyFailed,
@@ -125,8 +132,12 @@ mod tests {
         };
         let mut health = Health::default();
         assert!(is_settled(&health));
-        for code in [HealthCode::PoolNoRedundancy, HealthCode::PoolMixedClasses, HealthCode::ObjectMisplaced]
-        {
+        for code in [
+            HealthCode::PoolNoRedundancy,
+            HealthCode::PoolMinSize,
+            HealthCode::PoolMixedClasses,
+            HealthCode::ObjectMisplaced,
+        ] {
             health.add(code, check(Severity::Warning));
         }
         assert!(is_settled(&health));
