@@ -284,7 +284,9 @@ fn a_vm_survives_its_machine() {
     // On a busy machine it may be shut down instead.
     let has_moved = timeline.iter().any(|what| what.starts_with("it is complete on"));
     println!("a guest whose machine was shut down has moved while it ran: {has_moved}");
-    let found = next(&console(third, "web"), "synced");
+    // A new console would repeat what the guest has said there.
+    let lines = if has_moved { lines } else { console(third, "web") };
+    let found = next(&lines, "synced");
     assert!(found > written, "{found} after {written}");
 }
 
