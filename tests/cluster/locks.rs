@@ -80,6 +80,7 @@ fn a_gateway_that_shares_memory_with_osds_loses_nothing_when_it_is_killed_or_fen
     let load = busy(&fenced, blocks);
     // It reads no answer from its rings any more.
     fenced.signal(Signal::STOP);
+    std::fs::remove_file(&fenced.socket).unwrap();
     let next = Served::start(&cluster, "vms/a");
     fenced.kill();
     load.stop().blocks.verify(&next.socket);
