@@ -22,6 +22,15 @@ find_program() {
   program=$(realpath -e "${CAIRN_PROGRAM:-${CARGO_TARGET_DIR:-target}/release/cairn}")
 }
 
+# Sets VHOST_LOAD to a build of benches/vhost-load, unless it names one.
+find_vhost_load() {
+  [ -z "${VHOST_LOAD:-}" ] || return 0
+  local target
+  target=$(realpath -m "${CARGO_TARGET_DIR:-target}/vhost-load")
+  cargo build --quiet --release --locked --manifest-path benches/vhost-load/Cargo.toml --target-dir "$target"
+  export VHOST_LOAD=$target/release/vhost-load
+}
+
 # Creates the directory `$work`. Its clusters, `$loop_device` and the background jobs end with this shell.
 make_work() {
   work=$(mktemp -d -t cairn.XXXXXX)

@@ -15,6 +15,7 @@ programs_of() {
     namespace) echo ip:iproute2 unshare:util-linux xz:xz-utils ;;
     ceph) echo crushtool:ceph-base osdmaptool:ceph-base ;;
     fio) echo fio:fio ;;
+    perf) echo perf:linux-perf ;;
     valgrind) echo valgrind:valgrind ;;
     libfuzzer) echo c++:g++ ;;
     iscsi) echo iscsi-test-cu:libiscsi-bin ;;
