@@ -267,6 +267,7 @@ fn a_vm_survives_its_machine() {
     let lines = console(next_host, "web");
     let found = next(&lines, "synced");
     assert!(found > written, "{found} after {written}");
+    let before = found.max(last(&lines));
     signal(next_host, "node run", "-TERM");
     // The test's console has followed the guest, and stays.
     soon("the machine has stopped", || {
@@ -284,9 +285,9 @@ fn a_vm_survives_its_machine() {
     // On a busy machine it may be shut down instead.
     let has_moved = timeline.iter().any(|what| what.starts_with("it is complete on"));
     println!("a guest whose machine was shut down has moved while it ran: {has_moved}");
-    // A new console would repeat what the guest has said there.
-    let lines = if has_moved { lines } else { console(third, "web") };
-    let found = next(&lines, "synced");
+    // After a move, the former console has also shown what the new one begins with.
+    let written = if has_moved { before } else { written.max(before) };
+    let found = next(&console(third, "web"), "synced");
     assert!(found > written, "{found} after {written}");
 }
 
