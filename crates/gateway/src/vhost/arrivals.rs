@@ -47,11 +47,6 @@ impl Arrivals {
         Some(Arrivals { source: index.clone(), index, heard_at: None })
     }
 
-    /// Whether a request has come since the last [`Self::watch`].
-    pub fn has_news(&self) -> bool {
-        self.index.is_ready()
-    }
-
     /// Has the task woken for requests that come from now on, if its thread polls.
     pub fn watch(&mut self, cx: &Context<'_>) {
         if let Some(value) = self.index.new_value() {

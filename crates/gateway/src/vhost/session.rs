@@ -154,10 +154,7 @@ impl<'a, D: BlockDevice> Session<'a, D> {
         for (index, queue) in self.queues.iter().enumerate() {
             if self.engine.needs_interrupt(index, ram) {
                 queue.interrupt();
-                // The guest may have taken this thread's processor, and asked again.
-                if !queue.arrivals.as_ref().is_some_and(Arrivals::has_news) {
-                    cairn_net::polling::hand_over();
-                }
+                cairn_net::polling::hand_over();
             }
         }
         Ok(())
