@@ -61,7 +61,11 @@ test('an edit of a pool applies wholly or not at all, and risks need a yes', () 
   await page.getByText(/^It has 1 image, used by .*schedule/).waitFor();
   await page.keyboard.press('Escape');
   cairn('pool', 'rm', 'data', '--confirm', 'data', '--force');
-  const { parts } = await (await page.request.get('/api/v1/figures?of=cluster&last=hour')).json();
+  let parts = [];
+  // A new cluster has no sample of its pools yet.
+  for (const until = Date.now() + SOON_MS; !parts.includes('pool vms') && Date.now() < until; await page.waitForTimeout(200)) {
+    ({ parts } = await (await page.request.get('/api/v1/figures?of=cluster&last=hour')).json());
+  }
   assert.ok(parts.includes('pool vms') && !parts.includes('pool data'), parts.join());
 }, { expected: /422/ }));
 
