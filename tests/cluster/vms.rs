@@ -59,8 +59,12 @@ pub fn next(lines: &Receiver<String>, what: &str) -> u64 {
 
 /// The last number that the guest has said.
 pub fn last(lines: &Receiver<String>) -> u64 {
-    let said = lines.try_iter().filter_map(|line| line.strip_prefix("guest: synced ")?.parse().ok());
-    said.last().unwrap_or(0)
+    synced(lines).last().unwrap_or(0)
+}
+
+/// The numbers that the guest has said so far.
+fn synced(lines: &Receiver<String>) -> impl Iterator<Item = u64> {
+    lines.try_iter().filter_map(|line| line.strip_prefix("guest: synced ")?.parse().ok())
 }
 
 fn now_ms() -> u64 {
@@ -267,13 +271,13 @@ fn a_vm_survives_its_machine() {
     let lines = console(next_host, "web");
     let found = next(&lines, "synced");
     assert!(found > written, "{found} after {written}");
-    let before = found.max(last(&lines));
     signal(next_host, "node run", "-TERM");
     // The test's console has followed the guest, and stays.
     soon("the machine has stopped", || {
         processes(next_host, "cairn").len() == processes(next_host, "cairn vm console").len()
     });
-    let written = last(&lines);
+    let said = Vec::from_iter([found].into_iter().chain(synced(&lines)));
+    assert!(said.is_sorted_by(|a, b| a < b), "{said:?}");
     let third = all.iter().find(|other| other.name != host.name && other.name != next_host.name).unwrap();
     soon("the VM runs on the third machine", || {
         let output = third.run(&["vm", "ls", "--format", "json"]);
@@ -285,10 +289,10 @@ fn a_vm_survives_its_machine() {
     // On a busy machine it may be shut down instead.
     let has_moved = timeline.iter().any(|what| what.starts_with("it is complete on"));
     println!("a guest whose machine was shut down has moved while it ran: {has_moved}");
-    // After a move, the former console has also shown what the new one begins with.
-    let written = if has_moved { before } else { written.max(before) };
     let found = next(&console(third, "web"), "synced");
-    assert!(found > written, "{found} after {written}");
+    // After a move, the former console has also shown what the new one begins with.
+    let was_followed = has_moved && said[1..].contains(&found);
+    assert!(was_followed || Some(&found) > said.last(), "{found} after {said:?}");
 }
 
 /// VMs without a system, in the order of their priorities. `web` is the last.
