@@ -3,6 +3,7 @@
 
 mod coding;
 mod growth;
+mod mixed;
 mod monitors;
 mod partial;
 mod rooms;
@@ -225,7 +226,12 @@ pub enum Deed {
     Split(u32),
     /// Stretches the cluster over the rooms of its shape, and starts VMs.
     Stretch,
+    /// Raises the cluster to the newest level.
+    FinishUpgrade,
 }
+
+/// The kind of [`Deed::FinishUpgrade`].
+pub const UPGRADE: &str = "upgrade finished";
 
 /// A step and its time.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -272,6 +278,7 @@ impl Step {
             Step::Operator(Deed::Code(..)) => "erasure code",
             Step::Operator(Deed::Split(_)) => "split of shards",
             Step::Operator(Deed::Stretch) => "stretched",
+            Step::Operator(Deed::FinishUpgrade) => UPGRADE,
             Step::Operator(Deed::AddOsds) => "OSDs added",
             Step::Operator(Deed::NumberSnapshots(_)) => "snapshots numbered",
             Step::Partial(fault) => fault.kind(),
@@ -300,7 +307,7 @@ fn draw_faults(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
         Profile::Light => rng.between(6, 20),
         Profile::Heavy => rng.between(15, 60),
         Profile::Images | Profile::Full | Profile::Ageing => rng.between(6, 20),
-        Profile::Coded | Profile::Wide => rng.between(15, 40),
+        Profile::Coded | Profile::Wide | Profile::Mixed => rng.between(15, 40),
     };
     let count = (per_minute * shape.busy_ms).div_ceil(60_000);
     let mut plan: Vec<Planned> = (0..count)
@@ -312,6 +319,9 @@ fn draw_faults(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
         .collect();
     if profile == Profile::Growth {
         growth::add_splits(rng, &mut plan);
+    }
+    if profile == Profile::Mixed {
+        mixed::add(rng, shape, &mut plan);
     }
     if profile == Profile::Narrow && seed % 20 == 3 {
         cut_local_reader(&mut plan, shape);
@@ -369,6 +379,7 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
         Profile::Full | Profile::Ageing => return draw_full(rng, shape, osd, process, for_ms),
         Profile::Wide => return draw_wide(rng, shape, osd, process, for_ms),
         Profile::Coded => return coding::draw(rng, shape, osd, for_ms),
+        Profile::Mixed => return mixed::draw(rng, shape, osd, for_ms),
         Profile::Growth if rng.permille(550) => return growth::draw(rng, shape, osd),
         Profile::Growth => return draw_narrow(rng, shape, osd, process, for_ms),
         Profile::Light | Profile::Heavy | Profile::Rooms | Profile::Partial | Profile::PartialWide => {}

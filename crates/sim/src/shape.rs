@@ -2,7 +2,7 @@
 
 use crate::network::HostId;
 use crate::rng::Rng;
-use cairn_types::{OsdId, PoolId};
+use cairn_types::{Level, OsdId, PoolId};
 
 /// Size of a store's data region, large enough not to get full.
 pub const DATA_BYTES: u64 = 38 << 20;
@@ -47,10 +47,13 @@ pub enum Profile {
     HardDisks,
     /// Two rooms and a witness, with VMs. A room, the link or the witness fails, and the cluster must serve meanwhile.
     Rooms,
+    /// All features at once, under all kinds of faults, while the cluster's level rises.
+    Mixed,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 14] = [
+    pub const ALL: [Profile; 15] = [
+        Profile::Mixed,
         Profile::Rooms,
         Profile::HardDisks,
         Profile::Coded,
@@ -84,12 +87,13 @@ impl std::str::FromStr for Profile {
             "growth" => Ok(Profile::Growth),
             "hard-disks" => Ok(Profile::HardDisks),
             "rooms" => Ok(Profile::Rooms),
+            "mixed" => Ok(Profile::Mixed),
             "coded" => Ok(Profile::Coded),
             "partial" => Ok(Profile::Partial),
             "partial-wide" => Ok(Profile::PartialWide),
             _ => Err(format!(
                 "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing, growth, \
-                 coded, hard-disks, rooms, partial or partial-wide"
+                 coded, hard-disks, rooms, mixed, partial or partial-wide"
             )),
         }
     }
@@ -108,6 +112,7 @@ impl std::fmt::Display for Profile {
             Profile::Ageing => "ageing",
             Profile::Growth => "growth",
             Profile::Rooms => "rooms",
+            Profile::Mixed => "mixed",
             Profile::Coded => "coded",
             Profile::HardDisks => "hard-disks",
             Profile::Partial => "partial",
@@ -183,8 +188,8 @@ pub struct Rooms {
     pub preferred: u16,
     /// Time that a message takes from one to the other, or to the witness, in microseconds.
     pub delay_us: u64,
-    /// The number of what happens to them, in `plan::rooms`.
-    pub case: u64,
+    /// The number of what happens to them, in `plan::rooms`. Only then must they serve during the faults.
+    pub case: Option<u64>,
 }
 
 impl Rooms {
@@ -252,6 +257,10 @@ pub struct Shape {
     pub scrubs: bool,
     /// Whether the stores are encrypted.
     pub encrypts: bool,
+    /// The level at which the cluster begins.
+    pub level: Level,
+    /// Whether clients of images also serve them by iSCSI.
+    pub serves_iscsi: bool,
     /// Time during which clients send operations and faults happen, in milliseconds.
     pub busy_ms: u64,
 }
@@ -299,6 +308,7 @@ impl Shape {
             }
             Profile::Coded => return Shape::coded(seed),
             Profile::Rooms => return Shape::in_rooms(seed),
+            Profile::Mixed => return Shape::mixed(seed),
             Profile::HardDisks => return Shape::on_hard_disks(seed),
             Profile::Wide => (3, rng.between(60, 66)),
         };
@@ -354,6 +364,8 @@ impl Shape {
                 mgr: false,
                 scrubs: true,
                 encrypts,
+                level: Level::NEWEST,
+                serves_iscsi: false,
                 busy_ms: rng.between(12_000, 20_000),
             };
         }
@@ -387,6 +399,8 @@ impl Shape {
                 mgr: false,
                 scrubs: true,
                 encrypts,
+                level: Level::NEWEST,
+                serves_iscsi: false,
                 busy_ms: rng.between(12_000, 20_000),
             };
         }
@@ -424,6 +438,8 @@ impl Shape {
                 mgr: false,
                 scrubs: true,
                 encrypts,
+                level: Level::NEWEST,
+                serves_iscsi: false,
                 busy_ms: rng.between(30_000, 50_000),
             };
         }
@@ -460,6 +476,8 @@ impl Shape {
                 mgr: false,
                 scrubs: true,
                 encrypts,
+                level: Level::NEWEST,
+                serves_iscsi: false,
                 busy_ms: rng.between(20_000, 30_000),
             };
         }
@@ -469,6 +487,7 @@ impl Shape {
             Profile::Coded
             | Profile::HardDisks
             | Profile::Rooms
+            | Profile::Mixed
             | Profile::Partial
             | Profile::PartialWide => 0,
             Profile::Images => rng.between(2, 3) as u16,
@@ -509,6 +528,8 @@ impl Shape {
             mgr: profile == Profile::Heavy && Rng::fork(seed, "mgr").permille(500),
             scrubs: true,
             encrypts,
+            level: Level::NEWEST,
+            serves_iscsi: false,
             busy_ms: match profile {
                 Profile::Heavy => rng.between(20_000, 60_000),
                 Profile::Images => rng.between(60_000, 120_000),
@@ -590,13 +611,64 @@ impl Shape {
             pg_num: rng.between(8, 16) as u32,
             readers: 0,
             objects: 16,
-            rooms: Some(Rooms { preferred: rng.below(2) as u16, delay_us: rng.between(1_000, 5_000), case }),
+            rooms: Some(Rooms {
+                preferred: rng.below(2) as u16,
+                delay_us: rng.between(1_000, 5_000),
+                case: Some(case),
+            }),
             mgr: true,
             scrubs: false,
             busy_ms: if matches!(case, 0 | 1 | 4) { 25_000 } else { 35_000 },
             // Each of up to 15 primaries holds a credit of it.
             index_bytes: 8 * INDEX_BYTES,
             ..Shape::draw(seed, Profile::Narrow)
+        }
+    }
+
+    /// Eight OSDs of which the largest has 2.4 times the space of the smallest, on machines that can form two rooms.
+    /// Two clients have clones. In some runs, the greedy clients of `Wide` outgrow the caches of the index.
+    fn mixed(seed: u64) -> Shape {
+        /// Sizes follow the weights of a cluster that grows, which are 12 to 5 of this.
+        const UNIT_BYTES: u64 = 128 << 20;
+        let rng = &mut Rng::fork(seed, "mixed");
+        let mut osds = Vec::from_iter((0..8).map(OsdId));
+        rng.shuffle(&mut osds);
+        let host = |(at, rack): (usize, u16)| {
+            let osds = osds.iter().skip(2 * at).take(2).copied().collect();
+            Host { id: HostId(at as u16), rack, mon: true, osds }
+        };
+        let rooms = Rooms { preferred: rng.below(2) as u16, delay_us: rng.between(200, 5_000), case: None };
+        // They are most of a run's work.
+        let has_bulk = seed.is_multiple_of(4);
+        let cell_bytes = [4_099, 20_001][rng.below(2) as usize];
+        let bulk = Bulk {
+            cells: ((1 << 20) / cell_bytes) as u32,
+            cell_bytes,
+            omap_keys: rng.between(2_000, 8_000) as u32,
+            omap_value_bytes: 200,
+            ..Bulk::draw(rng)
+        };
+        Shape {
+            hosts: [0, 1, 0, 1, Rooms::OUTSIDE].into_iter().enumerate().map(host).collect(),
+            mons: 5,
+            osds: 8,
+            pg_num: rng.between(2, 6) as u32,
+            clients: if has_bulk { 7 } else { 4 },
+            lockers: 2,
+            objects: rng.between(2, 12) as u32,
+            data_bytes: 12 * UNIT_BYTES,
+            uneven_bytes: UNIT_BYTES,
+            // A primary gets a fifteenth of it as credit, which must cover the longest change of an omap.
+            index_bytes: 2 << 30,
+            bulk: has_bulk.then_some(bulk),
+            rooms: rng.permille(500).then_some(rooms),
+            mgr: true,
+            grows: true,
+            scrubs: rng.permille(300),
+            level: Level::OLDEST_RUNNING,
+            serves_iscsi: true,
+            busy_ms: rng.between(15_000, 30_000),
+            ..Shape::draw(seed, Profile::Wide)
         }
     }
 

@@ -54,6 +54,8 @@ fn cluster_with(mons: u16) -> Shape {
         verifies: false,
         mgr: false,
         scrubs: true,
+        level: cairn_types::Level::NEWEST,
+        serves_iscsi: false,
         encrypts: false,
         busy_ms: 25_000,
     }

@@ -92,6 +92,7 @@ ranges! {
     image_seeds_hold: Images, 1..=10;
     growth_seeds_hold: Growth, 1..=20;
     coded_seeds_hold: Coded, 1..=10;
+    mixed_seeds_hold: Mixed, 1..=4;
     full_seeds_hold: Full, 1..=10;
     ageing_seeds_hold: Ageing, 1..=8;
     ageing_seeds_with_a_growing_index_hold: Ageing, 96..=103;

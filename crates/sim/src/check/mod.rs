@@ -43,6 +43,8 @@ pub struct Checks {
     journals: BTreeMap<u32, Journal>,
     /// Images under the exclusive lock.
     pub images: Images,
+    /// The iSCSI keys whose registration was acknowledged, with the ids of their images.
+    pub registered: std::collections::BTreeSet<(String, u64)>,
     /// Unanswered writes and the sessions that sent them.
     open: BTreeMap<BlockId, BTreeMap<Value, SessionId>>,
     /// The first epoch whose blocklist has each fenced client.

@@ -9,7 +9,7 @@ use cairn_types::OsdId;
 /// Lower seeds are the fixed ones of the tests, and canaries are known by them.
 const FIRST_SEED: u64 = 1_000_000_000;
 
-fn draw_code(rng: &mut Rng, shape: &Shape) -> Step {
+pub(super) fn draw_code(rng: &mut Rng, shape: &Shape) -> Step {
     let founders = i32::from(shape.osds - shape.late_osds);
     let disks = || shape.hosts.iter().map(|host| host.osds.iter().filter(|osd| osd.0 < founders).count());
     let fits =
@@ -19,10 +19,12 @@ fn draw_code(rng: &mut Rng, shape: &Shape) -> Step {
 }
 
 /// Turns erasure coding on in half of the seeds. The indexes of `ageing` are sized for replicas alone, and
-/// `rooms` has a code of its own.
+/// `rooms` and `mixed` have codes of their own.
 pub(super) fn add(seed: u64, profile: Profile, shape: &Shape, plan: &mut Vec<Planned>) {
     if profile == Profile::Coded
-        || seed >= FIRST_SEED && seed % 2 == 1 && ![Profile::Ageing, Profile::Rooms].contains(&profile)
+        || seed >= FIRST_SEED
+            && seed % 2 == 1
+            && ![Profile::Ageing, Profile::Rooms, Profile::Mixed].contains(&profile)
     {
         let rng = &mut Rng::fork(seed, "coding");
         plan.insert(0, Planned { at: Instant(rng.between(500, 2_000) * 1_000), step: draw_code(rng, shape) });

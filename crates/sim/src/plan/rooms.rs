@@ -6,6 +6,21 @@ use crate::rng::Rng;
 use crate::shape::{Rooms, Shape};
 use crate::timeline::Instant;
 
+/// The hosts of a room, with those of its clients; or the witness and the clients outside.
+fn place(shape: &Shape, rack: u16) -> Vec<HostId> {
+    let rack_of = |host: &HostId| shape.uplink_of(*host).map_or(Rooms::OUTSIDE, |host| host.rack);
+    shape.all_hosts().filter(|host| rack_of(host) == rack).collect()
+}
+
+/// The loss of a room or of the link, for a plan with other faults.
+pub(super) fn draw_loss(rng: &mut Rng, shape: &Shape, for_ms: u64) -> Step {
+    let room = rng.below(2) as u16;
+    if rng.permille(500) {
+        return Step::PowerOff { hosts: place(shape, room), down_ms: for_ms };
+    }
+    Step::Cut { from: place(shape, room), to: place(shape, 1 - room), both_ways: true, for_ms }
+}
+
 struct Story<'a> {
     rng: &'a mut Rng,
     shape: &'a Shape,
@@ -17,10 +32,8 @@ impl Story<'_> {
         self.plan.push(Planned { at: Instant(ms * 1_000), step });
     }
 
-    /// The hosts of a room, with those of its clients; or the witness and the client outside.
     fn place(&self, rack: u16) -> Vec<HostId> {
-        let rack_of = |host: &HostId| self.shape.uplink_of(*host).map_or(Rooms::OUTSIDE, |host| host.rack);
-        self.shape.all_hosts().filter(|host| rack_of(host) == rack).collect()
+        place(self.shape, rack)
     }
 
     fn lose_witness(&mut self, at_ms: u64, down_ms: u64) {
@@ -51,7 +64,7 @@ pub(super) fn draw(rng: &mut Rng, shape: &Shape) -> Vec<Planned> {
     let (room, at_ms, for_ms) = (rng.below(2) as u16, rng.between(6_000, 7_000), rng.between(11_000, 13_000));
     let mut story = Story { rng, shape, plan: Vec::new() };
     story.at(2_000, Step::Operator(Deed::Stretch));
-    let case = shape.rooms.map_or(0, |rooms| rooms.case);
+    let case = shape.rooms.and_then(|rooms| rooms.case).unwrap_or(0);
     match case {
         0 => story.at(at_ms, Step::PowerOff { hosts: story.place(room), down_ms: for_ms }),
         1 => {

@@ -137,6 +137,11 @@ impl ClientProc {
         self.core.as_ref()?.map()?.pools.get(&pool)
     }
 
+    /// The cluster's level, as the client's newest map has it.
+    pub fn level(&self) -> Option<cairn_types::Level> {
+        Some(self.core.as_ref()?.map()?.levels.cluster)
+    }
+
     /// Epoch of the client's newest map.
     pub fn epoch(&self) -> Epoch {
         self.core.as_ref().and_then(Objecter::map).map_or(Epoch(0), |map| map.epoch)

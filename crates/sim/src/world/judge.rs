@@ -72,7 +72,7 @@ impl World {
             let asked = client.unanswered();
             return Some(format!("client.{n} waits for {asked}; {groups}"));
         }
-        if let Some(why) = self.mons_unsettled() {
+        if let Some(why) = self.mons_unsettled().or_else(|| self.upgrade_unsettled()) {
             return Some(why);
         }
         if let Some(why) = self.images_unsettled() {

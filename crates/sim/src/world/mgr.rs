@@ -14,7 +14,7 @@ use std::time::Duration;
 const TICK_MS: u64 = 1_000;
 /// Most requests of the mgr after the last fault: several for each group that a run can have.
 const CALM_PLANS_MAX: u32 = 80;
-const NAME: &str = "x";
+pub(super) const NAME: &str = "x";
 
 impl World {
     pub(super) fn begin_mgr(&mut self) {

@@ -19,6 +19,7 @@
 //! | faults from the plan | `fault` |
 //! | lasting partial faults; what must hold during them | `partial`; `progress` |
 //! | two rooms, and what must hold while one is lost; their VMs | `rooms`; `vms` |
+//! | the rise of the level | `upgrade` |
 //! | checks of the state, for verdicts | `judge` |
 
 mod advice;
@@ -47,6 +48,7 @@ mod session;
 #[cfg(test)]
 mod shard_tests;
 mod shards;
+mod upgrade;
 mod verifier;
 mod vms;
 

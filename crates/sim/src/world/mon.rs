@@ -100,8 +100,8 @@ impl World {
                 mons: (0..count).map(|n| (mon_name(HostId(n)), vec![addr(n)])).collect(),
                 auth: clients(),
             };
-            let founding = Setup::founding(MonId(n.into()), 0, Timing::default(), genesis);
-            let Ok(setup) = founding else {
+            let state = ClusterState::at_level(genesis, self.shape.level);
+            let Ok(setup) = Setup::with_state(MonId(n.into()), 0, Timing::default(), &state) else {
                 return self.fail(Kind::Crash, "a monitor cannot found a cluster".to_owned());
             };
             self.mons.insert(n, Mon::new(HostId(n), addr(n).socket, setup));
@@ -131,6 +131,7 @@ impl World {
         match Monitor::start(setup, now) {
             Ok(monitor) => {
                 mon.monitor = Some(monitor);
+                self.tell_builds(n);
                 self.tell_mon(n, Event::Tick);
             }
             Err(error) => self.fail(Kind::Crash, format!("mon.{n} does not start: {error}")),

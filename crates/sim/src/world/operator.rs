@@ -269,6 +269,7 @@ impl World {
             }
             Deed::Replace(osd) => return self.replace_disk(*osd),
             Deed::Stretch => return self.stretch(),
+            Deed::FinishUpgrade => return self.finish_upgrade(),
             Deed::AddOsds => {
                 return self.create_osds(self.shape.osds - self.shape.late_osds..self.shape.osds);
             }

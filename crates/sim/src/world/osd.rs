@@ -158,8 +158,10 @@ impl World {
                 // Long enough to outlast the detection of a lost primary and a split.
                 config.pg.lease_ms = 6_000;
             }
-            // Logs of different lengths, which are trimmed within seconds.
-            (config.pg.log_min_entries, config.pg.log_max_entries) = (8 << (osd.0 % 3), 64 << (osd.0 % 3));
+            // Logs of different lengths, which are trimmed within seconds. A PG remembers half as many requests as its
+            // log has entries, so greedy clients need longer ones.
+            let (min, max) = if self.shape.bulk.is_some() { (512, 1_024) } else { (8, 64) };
+            (config.pg.log_min_entries, config.pg.log_max_entries) = (min << (osd.0 % 3), max << (osd.0 % 3));
         }
         if self.verifier.has_short_logs {
             (config.pg.log_min_entries, config.pg.log_max_entries) = (8, 24);

@@ -90,7 +90,9 @@ impl World {
         if let Err(why) = self.run_vms() {
             return self.fail(Kind::Safety, why);
         }
-        if let Err(why) = self.check_rooms() {
+        if self.shape.rooms.is_some_and(|rooms| rooms.case.is_some())
+            && let Err(why) = self.check_rooms()
+        {
             self.fail(Kind::Liveness, format!("in two rooms, {why}"));
         }
     }

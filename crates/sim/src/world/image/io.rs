@@ -69,6 +69,7 @@ pub struct Desk {
     asks: Mutex<VecDeque<Ask>>,
     /// Set by the world before the tasks run.
     pub now: Mutex<cairn_core::Steady>,
+    pub level: Mutex<cairn_types::Level>,
     last_cookie: AtomicU64,
     last_number: AtomicU64,
     client: u64,
@@ -94,6 +95,7 @@ impl SimIo {
         SimIo(Arc::new(Desk {
             asks: Mutex::default(),
             now: Mutex::default(),
+            level: Mutex::default(),
             last_cookie: AtomicU64::new(0),
             last_number: AtomicU64::new(0),
             client,
@@ -196,7 +198,7 @@ impl ObjectIo for SimIo {
     }
 
     fn may_have_gaps(&self) -> bool {
-        true
+        *lock(&self.0.level) >= cairn_wire::rbd::gaps::GAPS_LEVEL
     }
 
     fn pool_id(&self) -> PoolId {

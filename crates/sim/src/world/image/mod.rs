@@ -7,15 +7,17 @@
 //! | futures | `tasks` |
 //! | operations on images, and their expected results | `work` |
 //! | operations on snapshots and clones | `versions` |
+//! | an image as a LUN of iSCSI | `lun` |
 //! | operations on objects, as the checker knows them | `touch` |
 
 mod io;
+mod lun;
 mod tasks;
 mod touch;
 mod versions;
 mod work;
 
-use super::client::Asked;
+use super::client::{Asked, ClientProc};
 use super::{Ev, World};
 use crate::canary::Canary;
 use crate::plan::Proc;
@@ -127,8 +129,10 @@ impl World {
             return;
         }
         let now = cairn_core::Steady(self.steady_us(Proc::Client(n)));
+        let level = self.clients.get(&n).and_then(ClientProc::level).unwrap_or(self.shape.level);
         let Some(user) = self.image_user(n) else { return };
         user.woken = false;
+        *tasks::lock(&user.io.0.level) = level;
         *tasks::lock(&user.io.0.now) = now;
         let ran = user.tasks.run();
         while let Some(ask) = self.image_user(n).and_then(|user| user.io.0.take()) {

@@ -5,6 +5,7 @@
 use super::super::client::{BLOCK_BYTES, fill, value_of};
 use super::super::{Ev, Kind, World};
 use super::io::SimIo;
+use super::lun;
 use super::tasks::lock;
 use super::versions::{self, NAMES, Notes, Seen};
 use crate::check::image::Place;
@@ -36,6 +37,8 @@ enum Done {
     /// The name of a request, and its result.
     Ended(&'static str, Result<(), ImageError>),
     Closed,
+    /// An initiator has registered this key with the image of this id.
+    Registered(String, u64),
     /// The image has this number of blocks.
     Shrunk {
         image: String,
@@ -59,6 +62,8 @@ enum Next {
     Nothing,
     Remove,
     RollBack(u64),
+    /// Serves it by iSCSI, and writes this value.
+    Serve(u64, Value),
 }
 
 /// A client's use of an image.
@@ -136,7 +141,7 @@ impl World {
             if using.busy == 0 {
                 let next = std::mem::take(&mut using.next);
                 (using.open, using.leaves) = (None, false);
-                let name = image.info().name;
+                let ImageInfo { name, id, .. } = image.info();
                 self.image_request(n, async move {
                     // If the lock is not released, the next client breaks it.
                     drop(image.close().await);
@@ -144,6 +149,14 @@ impl World {
                         Next::Remove if !calm => Done::Ended("removal", versions::remove(io, &name).await),
                         Next::RollBack(drawn) if !calm => {
                             Done::Ended("rollback", versions::roll_back(io, &name, drawn).await)
+                        }
+                        Next::Serve(drawn, value) if !calm => {
+                            let mut block = Vec::new();
+                            fill(value, BLOCK_BYTES, &mut block);
+                            match lun::serve(io, &name, &id, drawn, block).await {
+                                Ok(Some(key)) => Done::Registered(id, key),
+                                other => Done::Ended("iSCSI", other.map(drop)),
+                            }
                         }
                         _ => Done::Closed,
                     }
@@ -226,6 +239,11 @@ impl World {
                     }
                 });
             }
+            98 if self.shape.serves_iscsi => {
+                let value = Value(self.checks.new_number());
+                self.checks.images.made(value, &id);
+                (using.leaves, using.next) = (true, Next::Serve(more, value));
+            }
             _ => {}
         }
     }
@@ -305,6 +323,15 @@ impl World {
             Done::Ended(what, Err(error)) => self.image_failed(n, what, error),
             Done::Ended(what, Ok(())) => self.log.say(now, who, || format!("{what} is done")),
             Done::Closed => {}
+            Done::Registered(image, key) => {
+                *self.faults.entry("iSCSI owner changed").or_default() += 1;
+                if !self.checks.registered.insert((image.clone(), key)) {
+                    self.fail(
+                        Kind::Safety,
+                        format!("image {image} has forgotten the registration of key {key}"),
+                    );
+                }
+            }
             Done::Shrunk { image, blocks, sent } => {
                 self.log.say(now, who, || format!("image {image} has {blocks} blocks"));
                 self.checks.images.shrunk(&image, blocks, IMAGE_BLOCKS, sent, now);
