@@ -66,11 +66,6 @@ impl Target {
         }
     }
 
-    /// Opens the directory that has this id, and is not encrypted.
-    pub fn open_marked(path: &Path, id: u64) -> anyhow::Result<Target> {
-        Target::open(path)?.marked(id, None)
-    }
-
     /// Checks that it has this id and this key. If only one marker says so, the other is repaired.
     pub fn marked(self, id: u64, key: Option<Key>) -> anyhow::Result<Target> {
         let (wanted, path) = (Marker { id, key_id: key.as_ref().map(Key::id) }, self.path.display());

@@ -248,7 +248,7 @@ async fn an_encrypted_directory_opens_only_with_its_key() {
     assert!(refusal(&model, None).contains("--key-file"));
     assert!(refusal(&model, Key::generate().ok()).contains("wrong key"));
     assert!(refusal(&plain, Key::generate().ok()).contains("not encrypted"));
-    assert!(Target::open_marked(model.dir.path(), 5).is_err());
+    assert!(Target::open(model.dir.path()).and_then(|target| target.marked(5, None)).is_err());
     for marker in ["cairn-backups", "cairn-backups.copy"] {
         std::fs::remove_file(model.dir.path().join(marker)).unwrap();
     }

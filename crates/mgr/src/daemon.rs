@@ -469,8 +469,7 @@ async fn overview(monitors: &MonClient) -> Result<Overview, CallError> {
         vms: read!(monitors, Query::Vms, Vms),
         schedules: read!(monitors, Query::Schedules, Schedules),
         tasks: read!(monitors, Query::Tasks(None), Tasks),
-        // Older monitors have none.
-        history: monitors.history(None).await.unwrap_or_default(),
+        history: monitors.history(None).await?,
     })
 }
 

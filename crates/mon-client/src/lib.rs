@@ -8,7 +8,6 @@
 //! | choice of the monitor, resends, new maps; without I/O | `core` |
 //! | handle, connection and clock | `client` |
 //! | queries with the type of their answer | `reads` |
-//! | builds of all processes, also with older monitors | `builds` |
 //! | consoles of VMs | [`console`] |
 
 mod client;

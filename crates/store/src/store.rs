@@ -220,23 +220,6 @@ impl Store {
         self.push(Request::Submit(transaction, Box::new(done)))
     }
 
-    /// As [`Self::submit`], but lets the store's thread sleep until [`Self::wake`] or the next request.
-    ///
-    /// # Errors
-    /// As [`Self::submit`].
-    pub fn submit_quietly(
-        &self,
-        transaction: Transaction,
-        done: impl FnOnce(Result<(), TransactionError>) + Send + 'static,
-    ) -> Result<(), StoreError> {
-        self.add(Request::Submit(transaction, Box::new(done))).map(drop)
-    }
-
-    /// Wakes the store's thread if requests wait for it.
-    pub fn wake(&self) {
-        wake(self.handle.shared.lock());
-    }
-
     /// Submits a read.
     ///
     /// # Errors
@@ -429,10 +412,6 @@ impl Store {
     }
 
     fn push(&self, request: Request) -> Result<(), StoreError> {
-        self.add(request).map(wake)
-    }
-
-    fn add(&self, request: Request) -> Result<MutexGuard<'_, Queue>, StoreError> {
         let mut queue = self.handle.shared.lock();
         queue.check()?;
         match request {
@@ -441,7 +420,8 @@ impl Store {
             }
             _ => queue.requests.push_back(request),
         }
-        Ok(queue)
+        wake(queue);
+        Ok(())
     }
 
     /// Submits a request that sends its answer to a channel, and waits for the answer.

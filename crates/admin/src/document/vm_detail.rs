@@ -25,9 +25,9 @@ pub struct ListedVm {
     /// Where it runs.
     #[serde(flatten)]
     pub vm: Vm,
-    /// Memory of the guest in bytes. Monitors of cairn 0.1.0 do not list it.
+    /// Memory of the guest in bytes.
     pub memory: Option<u64>,
-    /// Number of processors, likewise.
+    /// Number of processors.
     pub cpus: Option<u16>,
     /// Whether it is only cloned.
     pub template: bool,

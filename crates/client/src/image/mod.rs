@@ -118,8 +118,7 @@ pub use temporary::{is_temporary, remove_abandoned_snapshots};
 pub use together::create_snapshots;
 pub use transfer::{CHUNK_LEN, Chunk, Destination, Pipe, Progress, Source, copy, export, import};
 pub use trash::{
-    InTrash, Removed, find_in_trash, move_to_trash, move_to_trash_by_id, remove_or_keep, set_trash_keeps,
-    trash, trash_keeps,
+    InTrash, find_in_trash, move_to_trash, move_to_trash_by_id, set_trash_keeps, trash, trash_keeps,
 };
 pub use users::{UserKind, users};
 

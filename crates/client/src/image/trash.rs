@@ -40,16 +40,6 @@ pub struct InTrash {
     stored: Bytes,
 }
 
-/// What became of an image that was removed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Removed {
-    Deleted,
-    InTrash {
-        /// Time until which it is kept.
-        until: Timestamp,
-    },
-}
-
 fn key_of(id: &str) -> Bytes {
     format!("{TRASH_PREFIX}{id}").into()
 }
@@ -95,26 +85,6 @@ pub async fn set_trash_keeps(io: &impl ObjectIo, keep: Option<Duration>) -> Resu
     });
     run(io, POOL_INFO, vec![set]).await?;
     Ok(())
-}
-
-/// Removes an image that is not in use as its pool wants it: to the trash, or for good. `now` is the time.
-///
-/// # Errors
-/// As for [`catalog::remove`].
-pub async fn remove_or_keep<I: ObjectIo>(
-    io: &I,
-    name: &str,
-    now: Timestamp,
-    told: impl Fn(u64, u64),
-) -> Result<Removed, ImageError> {
-    if let Some(keep) = trash_keeps(io).await? {
-        match move_to_trash(io, name, now, keep).await {
-            // Nobody can use what is left of it.
-            Err(ImageError::Unfinished { .. }) => {}
-            moved => return moved.map(|until| Removed::InTrash { until }),
-        }
-    }
-    catalog::remove(io, name, told).await.map(|()| Removed::Deleted)
 }
 
 /// Moves an image that is not in use to the trash, with its snapshots. Returns the time until which it is kept.

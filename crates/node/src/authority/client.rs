@@ -178,7 +178,7 @@ pub(super) async fn extend(
             if !own::is_due(identity, Some(&ca_pem), env.now().wall)? {
                 return Ok(Extended { ca_pem, cert_pem: None });
             }
-            request.want = Some(Want::Extension);
+            request.want = Want::Extension;
             request.keys.insert(name.clone(), identity.public_key().to_string());
             let mut answer = env.ask(signer.all().collect(), Who::Member(identity), &request).await?;
             let cert_pem = answer.certificates.remove(name).ok_or_else(|| missing(name))?;

@@ -35,10 +35,6 @@ impl<V: Env, E: Entities> Issuer<V, E> {
     pub(super) async fn reply(&self, ca: &ClusterCa, request: &Request, member: Option<&PeerId>) -> Reply {
         match self.decide(ca, request, member).await {
             Ok(certified) => Reply::Certified(Box::new(certified)),
-            // An older client knows one kind of refusal.
-            Err(Reply::Unavailable(why) | Reply::Removed(why)) if request.want.is_none() => {
-                Reply::Rejected(why)
-            }
             Err(refusal) => refusal,
         }
     }
@@ -49,7 +45,7 @@ impl<V: Env, E: Entities> Issuer<V, E> {
         request: &Request,
         member: Option<&PeerId>,
     ) -> Result<Certified, Reply> {
-        let (want, layout) = (request.want.unwrap_or(Want::Certificates), &self.layout);
+        let (want, layout) = (request.want, &self.layout);
         let now = self.env.now().wall;
         let mut answer = Certified {
             fsid: ca.fsid(),
@@ -155,7 +151,7 @@ impl<V: Env, E: Entities> Issuer<V, E> {
         let expires = Timestamp(expires * 1000);
         for (name, key) in &request.keys {
             // The answer may get lost. The machine reports the new end when it has stored the certificate.
-            if request.want == Some(Want::Renewal)
+            if request.want == Want::Renewal
                 && map.auth.contains_key(name)
                 && !Canary::RecordedBeforeDelivery.is_on()
             {

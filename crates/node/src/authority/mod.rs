@@ -92,21 +92,14 @@ pub(crate) struct Request {
     token: Option<String>,
     /// The entities and their public keys.
     keys: BTreeMap<EntityName, String>,
-    /// Older clients send none, and older signers ignore it. Both mean certificates.
-    want: Option<Want>,
-    /// Where a signer that asks for the time signs itself. Anybody can claim that. Older signers ignore it.
+    want: Want,
+    /// Where a signer that asks for the time signs itself. Anybody can claim that.
     signs_at: Option<SocketAddrs>,
 }
 
 impl Request {
     fn new(node: &str, want: Want) -> Self {
-        Request {
-            node: node.to_owned(),
-            token: None,
-            keys: BTreeMap::new(),
-            want: Some(want),
-            signs_at: None,
-        }
+        Request { node: node.to_owned(), token: None, keys: BTreeMap::new(), want, signs_at: None }
     }
 }
 

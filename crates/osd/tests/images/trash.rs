@@ -35,13 +35,13 @@ fn a_removed_image_can_be_restored_until_it_is_deleted() {
         set_trash_keeps(&io, Some(WEEK)).await.unwrap();
         assert_eq!(trash_keeps(&io).await.unwrap(), Some(WEEK));
         let open = Image::open(&pools.client(), "web", SHARED).await.unwrap();
-        let error = remove_or_keep(&io, "web", NOW, |_, _| {}).await.unwrap_err();
+        let error = move_to_trash(&io, "web", NOW, WEEK).await.unwrap_err();
         assert!(matches!(error, ImageError::InUse { .. }), "{error}");
         open.close().await.unwrap();
 
         let until = Timestamp(NOW.0 + WEEK.as_millis() as u64);
-        let removed = remove_or_keep(&io, "web", NOW, |_, _| {}).await.unwrap();
-        assert_eq!(removed, Removed::InTrash { until });
+        let removed = move_to_trash(&io, "web", NOW, WEEK).await.unwrap();
+        assert_eq!(removed, until);
         assert_eq!(list(&io).await.unwrap(), Vec::<String>::new());
         // The name is free.
         disk(&io, "web", 2).await;
@@ -234,13 +234,15 @@ fn an_image_with_two_names_is_not_removed_under_the_one_that_is_not_listed() {
         run(async {
             let pools = Pools::new(requests);
             let (io, dying) = (pools.client(), pools.client());
-            set_trash_keeps(&io, keeps).await.unwrap();
             create(&io, "old", SMALL).await.unwrap();
             until_death(&dying.clone(), requests, async move { rename(&dying, "old", "new").await.unwrap() })
                 .await;
             let listed = list(&io).await.unwrap().remove(0);
             let other = if listed == "old" { "new" } else { "old" };
-            let error = remove_or_keep(&io, other, NOW, |_, _| {}).await.unwrap_err();
+            let error = match keeps {
+                Some(keep) => move_to_trash(&io, other, NOW, keep).await.unwrap_err(),
+                None => remove(&io, other, |_, _| {}).await.unwrap_err(),
+            };
             if !matches!(error, ImageError::NotFound { .. }) {
                 assert!(matches!(error, ImageError::SecondName { .. }), "{error}");
                 rename(&io, other, &listed).await.unwrap();

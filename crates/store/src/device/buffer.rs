@@ -228,16 +228,6 @@ impl BufferPool {
         lent.unwrap_or_else(|| AlignedBuf::new(len))
     }
 
-    /// A buffer of `len` bytes rounded up to 4 KiB, all zero.
-    ///
-    /// # Panics
-    /// If the system is out of memory.
-    pub fn get_zeroed(&self, len: usize) -> AlignedBuf {
-        let mut buf = self.get(len);
-        buf.fill(0);
-        buf
-    }
-
     /// Bytes the pool keeps, idle and in use: never more than its bound.
     pub fn held_bytes(&self) -> usize {
         self.shared.lock().held_bytes
@@ -367,7 +357,6 @@ mod tests {
         assert_eq!(pool.get(4096).as_ptr(), first);
         let large = pool.get(1 << 20).as_ptr();
         assert_eq!(pool.get(1 << 20).as_ptr(), large);
-        assert!(pool.get_zeroed(8192).iter().all(|byte| *byte == 0));
         let mut kept = pool.get(4096);
         drop(pool);
         kept.fill(7);

@@ -250,27 +250,6 @@ fn more_requests_than_the_engine_takes_wait_in_order() {
 }
 
 #[test]
-fn a_quiet_transaction_is_carried_out_with_the_next_wake_up_or_request() {
-    for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let store = open(&made(&dir, 16 << 20), kind);
-        make_collection(&store);
-        for round in 0..200_u8 {
-            let (done, answer) = channel();
-            store
-                .submit_quietly(write("object", 0, vec![round]), move |result| done.send(result).unwrap())
-                .unwrap();
-            match round % 2 {
-                0 => store.wake(),
-                _ => drop(store.collections().unwrap()),
-            }
-            answer.recv().unwrap().unwrap();
-            assert_eq!(content(&store, "object"), vec![round]);
-        }
-    }
-}
-
-#[test]
 fn closing_completes_pending_requests_and_releases_the_device() {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();

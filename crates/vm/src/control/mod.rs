@@ -69,8 +69,7 @@ enum Message {
     Done,
     /// The oldest request without an answer has failed, for this reason.
     Failed(String),
-    /// What is wrong with the guest, at first and after each change. Only for an agent that asks, since one of 0.1.0 would
-    /// close the connection.
+    /// What is wrong with the guest, at first and after each change. Only on a connection that has asked for it.
     #[serde(with = "VariantSince::<2>")]
     Status(Status),
 }

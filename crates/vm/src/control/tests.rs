@@ -178,7 +178,7 @@ async fn an_unknown_request_fails_and_the_lease_goes_on() {
     assert_eq!(asked.request, order);
     asked.answer.send(Ok(())).unwrap();
     assert_eq!(lines.next().await.unwrap(), Some(Message::Done));
-    // That was the order of an older agent, which gets no status.
+    // That order has not asked for the status.
     host.report(Guest::Running);
     assert_eq!(lines.next().await.unwrap(), Some(Message::Guest(Guest::Running)));
 }

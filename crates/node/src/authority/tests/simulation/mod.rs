@@ -106,7 +106,7 @@ async fn period(world: &mut World, rng: &mut Rng, theme: Theme) -> Result<(), St
             world.members().find(|it| it.keeper.is_some() && world.may_finish(it)).map(|it| it.host.n);
         if let Some(n) = ready {
             world.step(n, Event::Finish).await?;
-            // Only a join, a yearly renewal or a wrong clock excuses a machine that is cut off: see docs/guide/limits.md.
+            // Only a join, a yearly renewal or a wrong clock excuses a machine that is cut off: see docs/guide/security.md.
             if theme == NewCa && !world.may_finish(&world.machines[&n]) {
                 world.cut_off.clear();
                 break;
