@@ -15,6 +15,9 @@ const LOG_ENTRY_BYTES: u64 = 320;
 const INDEX_SETTLED_PERCENT: u64 = 50;
 /// Share (1 / n) of the free data space that a growing index is offered until the next reading.
 const OFFER_SHARE: u64 = 4;
+/// Entries that even a small index is offered, in bytes, if the data space pays for them. All peers share them, and
+/// each one's part must hold the first write to an object after a snapshot.
+const OFFER_LEAST_BYTES: u64 = 8 << 20;
 /// Number of readings without a change after which the size of the metadata is brought up to date.
 const QUIET_READINGS: u64 = 4;
 
@@ -51,7 +54,7 @@ fn join(Usage { data, index, growth, .. }: &mut Usage, taken_bytes: u64) {
     let left = data.total_bytes.saturating_sub(data.reserve_bytes + data.used_bytes);
     let paid = overflow.min(left);
     let covered = own + paid / INDEX_FILL_SHARE;
-    let room = ((left - paid) / OFFER_SHARE / INDEX_FILL_SHARE).min(own / 2);
+    let room = ((left - paid) / OFFER_SHARE / INDEX_FILL_SHARE).min(OFFER_LEAST_BYTES.max(own / 2));
     let offer = room.saturating_sub(covered.saturating_sub(entries));
     data.used_bytes += paid;
     data.used_at_most_bytes += paid;
@@ -109,6 +112,18 @@ mod tests {
             assert!(6 * (for_clients - 4_000) + free_data <= 600_000, "promised twice at {entries}");
             before = used;
         }
+    }
+
+    #[test]
+    fn a_small_empty_disk_whose_index_has_outgrown_its_region_has_room_for_many_peers() {
+        let data = Space { total_bytes: 456 << 20, ..Space::default() };
+        let index =
+            Space { total_bytes: 3 << 20, used_bytes: 4 << 20, reserve_bytes: 1 << 20, ..Space::default() };
+        let mut usage = Usage { data, index, ..Usage::default() };
+        join(&mut usage, 0);
+        let free = usage.index.total_bytes - usage.index.reserve_bytes - usage.index.used_bytes;
+        // 44 bytes for each block of an object that a snapshot shares, in the credit of one of 60 peers.
+        assert!(free / (2 * 60 + 1) > 44 * 1_024, "{free} bytes");
     }
 
     #[test]
