@@ -12,7 +12,7 @@ use crate::harness::fio::Fio;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::served::Served;
 use crate::harness::vm::{processes, signal};
-use crate::harness::{Cluster, is_clean, soon};
+use crate::harness::{Cluster, is_clean, program, soon};
 use crate::migration::{create, create_calm, next};
 use cairn_types::Level;
 use rustix::process::{Pid, Signal, kill_process};
@@ -27,10 +27,10 @@ use std::time::Duration;
 const NEWEST: u8 = Level::NEWEST.0;
 
 /// Two programs, in a directory in which each machine can have a link to one.
-struct Programs {
-    dir: tempfile::TempDir,
-    old: PathBuf,
-    new: PathBuf,
+pub struct Programs {
+    pub dir: tempfile::TempDir,
+    pub old: PathBuf,
+    pub new: PathBuf,
 }
 
 impl Programs {
@@ -39,20 +39,20 @@ impl Programs {
         let (old, new) = (dir.path().join("old"), dir.path().join("new"));
         std::fs::write(&old, bytes).unwrap();
         std::fs::set_permissions(&old, std::fs::Permissions::from_mode(0o755)).unwrap();
-        std::fs::copy(env!("CARGO_BIN_EXE_cairn"), &new).unwrap();
+        std::fs::copy(program(), &new).unwrap();
         Programs { dir, old, new }
     }
 
     /// The old one differs in nothing but its version, which begins with 9.
     fn twins() -> Self {
-        let mut bytes = std::fs::read(env!("CARGO_BIN_EXE_cairn")).unwrap();
+        let mut bytes = std::fs::read(program()).unwrap();
         let label = b"cairn build: ";
         let at = memchr::memmem::find(&bytes, label).unwrap();
         bytes[at + label.len()] = b'9';
         Programs::with_old(&bytes)
     }
 
-    fn of_release() -> Self {
+    pub fn of_release() -> Self {
         let path =
             std::env::var_os("CAIRN_OLD_PROGRAM").expect("`./test --long upgrade` builds the old program");
         Programs::with_old(&std::fs::read(path).unwrap())
@@ -78,7 +78,7 @@ impl Programs {
 }
 
 /// Does what the package does: replaces the program and the agent.
-fn install(host: &Host, program: &Path) {
+pub fn install(host: &Host, program: &Path) {
     host.put_program(program);
     reload(host);
 }

@@ -7,7 +7,7 @@ step seeds 11 "the fixed seeds of ./test, twenty times as many; each scenario wi
 step cores 12 "Paxos, monitors, placement groups, OSDs, images, HA and signers, each alone, on fresh seeds"
 step store 11 "power cuts, histories and damaged images, on fresh seeds"
 step crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
-step profiles 20 "simulated clusters on fresh seeds: heavy, wide, images, full, growth and hard-disks"
+step profiles 21 "simulated clusters on fresh seeds: mixed, heavy, wide, images, full, growth and hard-disks"
 step coded 4 "simulated clusters whose erasure code changes, or whose power is cut 200 times, and that then lose disks"
 step paths 3 "simulated clusters with the fast path on, off and at random, on fresh seeds"
 step partial 4 "simulated clusters that must serve during a partial fault of the network or the loss of a room, on fresh seeds"
@@ -23,7 +23,7 @@ step targets 11 "each fuzz target for 10 million inputs or ten minutes"
 
 part clusters "real clusters under faults, growth and random operators; the web UI"
 step counts 2 "the instructions of a read and a write in OSDs of all sizes and in clients, against their limits"
-step thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
+step thrasher 5 "under kills, pauses and partial faults, the previous release is upgraded, grows to 24 OSDs, and gets all features"
 step growth 1 "a cluster grows from 3 to 12 unequal OSDs under fio, and is filled to 85 % of its raw space"
 step processes 8 "real clusters: thousands of snapshots, twenty failovers and twenty live migrations"
 step rooms 3 "two rooms with a delayed link lose a room, the link, the witness and a disk, under writers and a guest"
@@ -76,7 +76,7 @@ build_release() (
   mv target/release/cairn "$program"
 )
 
-declare -A old_release=([features]=a6562508 [folding]=a6562508 [rolling]=a6562508)
+declare -A old_release=([features]=a6562508 [folding]=a6562508 [rolling]=a6562508 [thrasher]=a6562508)
 
 # The same crates for all steps: other ones would change the features of dependencies, and so build them again.
 simulations=(-p sim -p cairn-osd -p cairn-mon --test all)
@@ -90,8 +90,7 @@ prepare() {
     counts) cargo build --release --locked -p counts && prepare guest ;;
     profiles | coded | paths | partial | ageing) cargo build --profile long --locked -p sim ;;
     guest | folding | ceph-tests | openstack | rbd-guests | debian | hard-disks | installer) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
-    thrasher) prepare guest && prepare cores ;;
-    processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
+    thrasher | processes) prepare guest && prepare cores ;;
     *) cargo test --no-run --quiet --workspace --all-features --locked ;;
   esac
 }
@@ -148,7 +147,7 @@ run_round() {
       fresh "$seed" 1500 long -E '(package(cairn-crush) & test(oracle) - test(mapping_oracle)) + test(placement_keeps_its_promises)'
       fresh "$seed" 10000000 long -p cairn-crush mapping_oracle
       ;;
-    profiles:*) simulate "$(turn heavy wide images full growth hard-disks)" ;;
+    profiles:*) simulate "$(turn mixed heavy wide images full growth hard-disks)" ;;
     partial:*) simulate "$(turn partial partial-wide rooms)" ;;
     paths:*) simulate "$(turn light images heavy)" --compare-paths ;;
     counts:1) benches/counts/run ;;
@@ -198,8 +197,8 @@ run_round() {
     rolling:*) ignored 'test(/^upgrades::/) - test(::features::) - test(::iscsi::)' --no-capture ;;
     features:*) ignored 'test(/^upgrades::features::/)' --no-capture ;;
     processes:*)
-      ignored 'not test(/^ceph_|^(growth|iscsi|real_guests|bridges|rooms|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
-        --cargo-profile release --no-capture
+      CAIRN_TESTED_PROGRAM=${CAIRN_PROGRAM:-target/release/cairn} ignored 'not test(/^ceph_|^(growth|iscsi|real_guests|bridges|rooms|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
+        --no-capture
       ;;
     *) echo "the step $1 has no command" >&2 && return 1 ;;
   esac

@@ -27,6 +27,8 @@ pub struct Blocks {
     written: Vec<u32>,
     /// Blocks whose latest write was not answered. They may have the old or the new content.
     open: Vec<usize>,
+    /// Bytes from one block to the next.
+    stride: usize,
 }
 
 /// Fills `into` with the content of a block that was written `times` times.
@@ -53,7 +55,12 @@ fn holds(data: &[u8], block: usize, times: u32) -> bool {
 impl Blocks {
     /// The blocks of a new disk.
     pub fn zeros(count: usize) -> Self {
-        Blocks { written: vec![0; count], open: Vec::new() }
+        Blocks::spread(count, BLOCK_LEN)
+    }
+
+    /// Blocks of a new disk that are so many bytes apart.
+    pub fn spread(count: usize, stride: usize) -> Self {
+        Blocks { written: vec![0; count], open: Vec::new(), stride }
     }
 
     /// Reads and checks every block. For a block with an unanswered write, the content that is found becomes
@@ -67,7 +74,7 @@ impl Blocks {
         let mut asked = 0;
         for answered in 0..count {
             while asked < count.min(answered + DEPTH) {
-                let offset = (asked * BLOCK_LEN) as u64;
+                let offset = (asked * self.stride) as u64;
                 nbd.send(asked as u64, Command::Read { offset, len: BLOCK_LEN as u32 }).unwrap();
                 asked += 1;
             }
@@ -286,7 +293,7 @@ impl<'a> Worker<'a> {
             }
         };
         self.is_busy[block] = true;
-        let offset = (block * BLOCK_LEN) as u64;
+        let offset = (block * self.blocks.stride) as u64;
         if self.random().is_multiple_of(3) {
             self.under_way[cookie] = Some(Request::Read(block));
             return nbd.send(cookie as u64, Command::Read { offset, len: BLOCK_LEN as u32 });

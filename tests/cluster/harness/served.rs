@@ -95,6 +95,11 @@ impl Served {
         Served::by_qemu(host.program("qemu-nbd"), host.path("librbd.sock"), &uri)
     }
 
+    /// Serves a LUN by `qemu-nbd` and libiscsi.
+    pub fn by_iscsi_on(host: &Host, url: &str) -> Self {
+        Served::by_qemu(host.program("qemu-nbd"), host.path("iscsi.sock"), url)
+    }
+
     fn by_qemu(mut command: Command, socket: PathBuf, uri: &str) -> Self {
         command.args(["--persistent", "--format=raw", "--cache=none", "--socket"]).arg(&socket);
         let child = command.arg(uri).spawn().unwrap();
