@@ -238,7 +238,7 @@ impl<'a> Worker<'a> {
         let is_cut_off = match self.run() {
             Ok(()) => false,
             Err(error) if is_end(&error) => true,
-            Err(error) => panic!("no answer within {PATIENCE:?}: {error}"),
+            Err(error) => panic!("{} gives no answer within {PATIENCE:?}: {error}", self.socket.display()),
         };
         for request in self.under_way.iter().flatten() {
             if let Request::Write(block) = request {

@@ -102,7 +102,10 @@ impl Served {
 
     fn by_qemu(mut command: Command, socket: PathBuf, uri: &str) -> Self {
         command.args(["--persistent", "--format=raw", "--cache=none", "--socket"]).arg(&socket);
-        let child = command.arg(uri).spawn().unwrap();
+        // It would make the test's own stderr non-blocking, and a long print would then panic.
+        let mut child = command.arg(uri).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let said = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
+        std::thread::spawn(move || said.for_each(|line| eprintln!("{line}")));
         super::soon("qemu-nbd listens", || socket.exists());
         Served { child, socket }
     }
