@@ -90,6 +90,30 @@ fn identification() -> Command {
 }
 
 #[test]
+fn an_owner_that_is_cut_off_from_the_cluster_lets_its_initiators_go() {
+    let site = Site::new();
+    let (owner, access) = (site.owner(), site.access());
+    let mut session = site.log_in(0, &owner);
+    assert_eq!(session.ask(&write(1, block_of(1))).status, GOOD);
+    let signal = |signal| {
+        let pids = site.0.pids();
+        let cluster = pids.iter().filter(|(name, _)| name.starts_with("mon.") || name.starts_with("osd."));
+        cluster.for_each(|(_, pid)| kill_process(*pid, signal).unwrap());
+    };
+    signal(Signal::STOP);
+    // Like QEMU's, this initiator has no timeout for commands, and is content while its pings are answered.
+    let begun = std::time::Instant::now();
+    session.begin(&write(2, block_of(2))).unwrap();
+    while session.ping().is_ok() {
+        assert!(begun.elapsed() < crate::harness::SOON, "the owner keeps the initiator");
+        std::thread::sleep(std::time::Duration::from_millis(500));
+    }
+    soon("it takes no login", || Session::open(&portal(&owner), &access, 0).is_err());
+    signal(Signal::CONT);
+    assert_eq!(value_of(&site.log_in(0, &owner).ask(&read(1, 1)).data), 1);
+}
+
+#[test]
 fn data_reservations_and_identifiers_outlast_each_change_of_the_owner() {
     let site = Site::new();
     let mut first = site.log_in(0, &site.owner());

@@ -7,7 +7,7 @@ pub mod commands;
 use crate::harness::SOON;
 use bytes::BytesMut;
 use cairn_iscsi::login::chap_response;
-use cairn_iscsi::pdu::{DATA_LEN_MAX, Decoded, Digests, Header, Pdu, opcode};
+use cairn_iscsi::pdu::{DATA_LEN_MAX, Decoded, Digests, FINAL, Header, Pdu, field, opcode};
 use commands::{Command, Reply, UNIT_ATTENTION};
 use data_encoding::HEXLOWER;
 use serde_json::Value;
@@ -82,6 +82,15 @@ impl Session {
     pub fn begin(&mut self, command: &Command) -> Result<()> {
         self.commands += 1;
         self.send(&command.pdu(self.commands - 1))
+    }
+
+    /// Sends a NOP-Out, and waits for any PDU.
+    pub fn ping(&mut self) -> Result<()> {
+        let header = Header::new(0x40 | opcode::NOP_OUT, FINAL, 1 << 30)
+            .with(field::TRANSFER_TAG, u32::MAX)
+            .with(field::CMD_SN, self.commands);
+        self.send(&Pdu { header, data: Default::default() })?;
+        self.receive().map(drop)
     }
 
     pub fn ask_once(&mut self, command: &Command) -> Result<Reply> {

@@ -10,11 +10,12 @@ use anyhow::Context as _;
 use cairn_admin::session::{Session, block_on, options_of};
 use cairn_client::ClientOptions;
 use cairn_conf::{DaemonConf, Layout};
+use cairn_core::Steady;
 use cairn_mon_api::DaemonNews;
 use cairn_mon_api::iscsi::{BEACON_MS, Beacon, IscsiMap};
 use cairn_mon_client::{MonClient, Monitors, Update, Wants};
 use cairn_net::Endpoint;
-use cairn_net::clock::Alarm;
+use cairn_net::clock::{self, Alarm};
 use cairn_types::{HostName, SocketAddrs};
 use owned::Owned;
 use routes::{Portal, Shared};
@@ -68,7 +69,9 @@ async fn run(conf: &Path, name: &str, mut stop: oneshot::Receiver<()>) -> anyhow
         started = Session::until_started(conf) => started,
         _ = &mut stop => return Ok(()),
     };
+    let (answered, answered_at) = watch::channel(clock::now().steady);
     let mut gateway = Gateway {
+        answered_at,
         shared: Arc::new(Shared::new(name.parse()?)),
         options: options_of(&conf)?,
         endpoint: cairn_admin::session::endpoint(&conf).await?.0,
@@ -82,7 +85,7 @@ async fn run(conf: &Path, name: &str, mut stop: oneshot::Receiver<()>) -> anyhow
     };
     session.mon.subscribe(Wants { mon_map: true, ..Wants::default() });
     let (newest, mut maps) = watch::channel(IscsiMap::default());
-    tokio::spawn(poll(session.mon.clone(), newest));
+    tokio::spawn(poll(session.mon.clone(), newest, answered));
     let mut alarm = Alarm::default();
     loop {
         tokio::select! {
@@ -105,13 +108,17 @@ async fn run(conf: &Path, name: &str, mut stop: oneshot::Receiver<()>) -> anyhow
 }
 
 /// Monitors below level 4 know no subscription for this, but they refuse a query harmlessly.
-async fn poll(mon: MonClient, newest: watch::Sender<IscsiMap>) {
+async fn poll(mon: MonClient, newest: watch::Sender<IscsiMap>, answered: watch::Sender<Steady>) {
     let mut alarm = Alarm::default();
     loop {
         let known = newest.borrow().version;
         match mon.iscsi_to_serve(known).await {
-            Ok(Some(map)) => _ = newest.send_replace(map),
-            Ok(None) => {}
+            Ok(map) => {
+                answered.send_replace(clock::now().steady);
+                if let Some(map) = map {
+                    newest.send_replace(map);
+                }
+            }
             Err(error) => tracing::debug!(%error, "cannot read the iSCSI targets"),
         }
         let is_enabled = !newest.borrow().portals.is_empty();
@@ -124,6 +131,8 @@ struct Gateway {
     options: ClientOptions,
     endpoint: Arc<Endpoint>,
     map: IscsiMap,
+    /// When the monitors last answered the question for the map.
+    answered_at: watch::Receiver<Steady>,
     monitors: BTreeSet<SocketAddrs>,
     /// Beacons go to each monitor: one that dies may take longer to be missed than a gateway may be silent.
     links: BTreeMap<SocketAddrs, MonClient>,
@@ -185,6 +194,8 @@ impl Gateway {
         let is_over = |name: &String, owned: &mut Owned| !owned.follow(self.map.targets.get(name), listens);
         self.leaving.extend(self.owned.extract_if(.., is_over).map(|(_, owned)| owned));
         self.leaving.retain(Owned::runs);
+        let without_monitors_ms = clock::now().steady.ms_since(*self.answered_at.borrow());
+        self.owned.values_mut().for_each(|owned| owned.follow_silence(without_monitors_ms));
         for (name, target) in self.map.targets.iter().filter(|_| listens) {
             if target.ownership.owner.as_ref() == Some(self.name()) && !self.owned.contains_key(name) {
                 match Owned::start(self.options.clone(), name, target) {

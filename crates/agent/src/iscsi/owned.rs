@@ -19,6 +19,8 @@ const LOGINS_MAX: usize = 256;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Least time between two starts.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// Time without the monitors and without progress after which the target probably has another owner, in milliseconds.
+const CUT_OFF_MS: u64 = 10_000;
 
 pub struct Owned {
     /// The term in which it was started. Its registration begins the next one.
@@ -27,6 +29,8 @@ pub struct Owned {
     session: Arc<OnceLock<SessionId>>,
     specs: watch::Sender<Option<Target>>,
     pub logins: mpsc::Sender<LoggedIn>,
+    dismissals: watch::Sender<()>,
+    is_cut_off: bool,
     reports: watch::Receiver<Report>,
     thread: JoinHandle<()>,
 }
@@ -38,6 +42,7 @@ impl Owned {
         let (specs, mut follows) = watch::channel(Some(target.clone()));
         let (logins, arrivals) = mpsc::channel(LOGINS_MAX);
         let (report, reports) = watch::channel((Served::default(), started_at));
+        let (dismissals, dismissed) = watch::channel(());
         let (name, known) = (name.to_owned(), session.clone());
         let own = async move |name: String| {
             let client = tokio::select! {
@@ -48,7 +53,7 @@ impl Owned {
             mon.change(Request::Iscsi(IscsiCommand::Register { name: name.clone(), term, session })).await?;
             tracing::info!(name, %session, "serves an iSCSI target");
             // Before it wakes its main future, the runtime makes one more system call.
-            let served = tokio::spawn(serve(client, follows, arrivals, report)).await?;
+            let served = tokio::spawn(serve(client, follows, arrivals, dismissed, report)).await?;
             let release = IscsiCommand::Release { name, session, is_idle: served.is_ok() };
             let released = mon.with_timeout(RELEASE_TIMEOUT).change(Request::Iscsi(release)).await;
             served.map_err(anyhow::Error::msg)?;
@@ -59,7 +64,7 @@ impl Owned {
             Err(error) => tracing::warn!(name, "no longer serves an iSCSI target: {error:#}"),
         };
         let thread = std::thread::Builder::new().name("iscsi-target".to_owned()).spawn(work)?;
-        Ok(Owned { term, started_at, session, specs, logins, reports, thread })
+        Ok(Owned { term, started_at, session, specs, logins, dismissals, is_cut_off: false, reports, thread })
     }
 
     pub fn runs(&self) -> bool {
@@ -72,7 +77,8 @@ impl Owned {
 
     /// Whether it takes logins.
     pub fn serves(&self, target: &Target) -> bool {
-        self.specs.borrow().is_some()
+        !self.is_cut_off
+            && self.specs.borrow().is_some()
             && self.session().is_some_and(|own| target.ownership.session == Some(own))
     }
 
@@ -90,6 +96,15 @@ impl Owned {
             spec.is_some() && spec.as_ref() != stays && std::mem::replace(spec, stays.cloned()).is_some()
         });
         own.is_some() && (self.runs() || clock::now().steady < self.started_at + RESTART_PAUSE)
+    }
+
+    /// An owner that is cut off from the cluster never learns of its fence. It still answers pings, so its initiators
+    /// would wait for it. It keeps its locks, since the cause may also be a lost quorum.
+    pub fn follow_silence(&mut self, without_monitors_ms: u64) {
+        self.is_cut_off = self.served().stalled_ms.min(without_monitors_ms) >= CUT_OFF_MS;
+        if self.is_cut_off {
+            self.dismissals.send_replace(());
+        }
     }
 
     pub fn served(&self) -> Served {

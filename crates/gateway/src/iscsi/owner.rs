@@ -73,15 +73,21 @@ struct Owner {
     /// When it last opened an image. Many take their time together.
     opened_at: Steady,
     used_until: Steady,
+    /// Since when it has waited for the cluster, as of the last tick.
+    waits_since: Option<Steady>,
+    /// The same for commands that went with their sessions, until the cluster answers.
+    dismissed_since: Option<Steady>,
 }
 
-/// Serves a target until `specs` says `None`. After `Ok`, no I/O of `client` is under way and it has no lock.
+/// Serves a target until `specs` says `None`. After `Ok`, no I/O of `client` is under way and it has no lock. Each change
+/// of `dismissals` ends all sessions.
 ///
 /// The future is boxed so that it is compiled here, whether or not the caller's crate is optimised.
 pub fn serve(
     client: Client,
     mut specs: watch::Receiver<Option<map::Target>>,
     mut logins: mpsc::Receiver<LoggedIn>,
+    mut dismissals: watch::Receiver<()>,
     reports: watch::Sender<Report>,
 ) -> BoxFuture<'static, Result<(), String>> {
     Box::pin(async move {
@@ -101,6 +107,7 @@ pub fn serve(
                     Some(spec) => owner.follow(spec),
                     None => break,
                 },
+                Ok(()) = dismissals.changed() => owner.dismiss(),
                 Some(login) = logins.recv() => owner.admit(login),
                 error = &mut rejected => return Err(error.to_string()),
                 ran = owner.run_until(wake_at) => ran.map_err(|error| error.to_string())?,
@@ -129,6 +136,8 @@ impl Owner {
             in_cluster: 0,
             opened_at: now.steady,
             used_until: Steady(0),
+            waits_since: None,
+            dismissed_since: None,
         };
         owner.follow(spec);
         owner
@@ -151,6 +160,13 @@ impl Owner {
         }
         self.flush();
         Ok(())
+    }
+
+    fn dismiss(&mut self) {
+        self.dismissed_since = self.waits_since;
+        for id in Vec::from_iter(self.connections.keys().copied()) {
+            self.disconnect(id, "this machine reaches neither the monitors nor the data");
+        }
     }
 
     async fn stop(mut self) -> Result<(), String> {
@@ -233,7 +249,7 @@ impl Owner {
             }
             Completion::Answer(event) => {
                 let event = event?;
-                self.now = clock::now();
+                (self.now, self.dismissed_since) = (clock::now(), None);
                 self.handle(event);
             }
             Completion::Opened(lun, binding, opened) => self.take_opened(lun, binding, *opened),
@@ -407,11 +423,13 @@ impl Owner {
         let opening_since = opening.map(|unit| unit.added_at).min();
         let disk_of = |lun| self.units.get(&lun).and_then(|unit| unit.disk.as_ref());
         let throttled_for = |lun| disk_of(lun).map_or(Duration::ZERO, |disk| disk.image.throttled_for());
-        let waits_since = opening_since.into_iter().chain(self.core.stalled_since(throttled_for)).min();
+        self.dismissed_since.take_if(|_| self.in_cluster == 0);
+        let waits = [opening_since, self.core.stalled_since(throttled_for), self.dismissed_since];
+        self.waits_since = waits.into_iter().flatten().min();
         let mut served = Served {
             is_ready: opening_since.is_none(),
             is_used: now < self.used_until,
-            stalled_ms: waits_since.map_or(0, |since| now.ms_since(since.max(self.opened_at))),
+            stalled_ms: self.waits_since.map_or(0, |since| now.ms_since(since.max(self.opened_at))),
             luns: self.units.iter().filter(|(_, unit)| unit.disk.is_some()).map(|(lun, _)| *lun).collect(),
             faults: self.units.iter().filter_map(|(lun, unit)| Some((*lun, unit.fault.clone()?))).collect(),
             sessions: BTreeMap::new(),
