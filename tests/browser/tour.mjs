@@ -96,7 +96,8 @@ test('a bridged VM is installed, migrates under ping, and outlives its machine',
   await go('Hardware');
   await change(page, 'Eject guests/installer.iso');
   await row(page, 'guests/installer.iso').waitFor({ state: 'detached' });
-  assert.equal(await main.getByText(/pending/i).count(), 0);
+  // The page may have looked between the record of the change and the guest's answer.
+  await main.getByText(/pending/i).first().waitFor({ state: 'detached' });
   await reached('eject');
 
   // The browser is on n1, so that one stays.

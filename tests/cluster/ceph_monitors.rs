@@ -30,7 +30,7 @@ fn commands_answer_within_the_rights_of_the_client() {
     cluster.ok(&["dev", "pause", "mgr.a"]);
     assert_eq!(client.ok("rados lspools"), "vms\n");
     cluster.ok(&["dev", "resume", "mgr.a"]);
-    client.refused("rbd perf image iostat vms", "No handler found");
+    client.refused("rbd mirror snapshot schedule status", "No handler found");
 
     cluster.ok(&["auth", "rotate", "hv", "--out", "new key"]);
     client.ok("rbd pool init vms");

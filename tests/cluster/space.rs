@@ -81,6 +81,8 @@ fn wait_for_check(cluster: &Cluster, code: &str) {
 #[test]
 fn a_code_that_small_disks_cannot_carry_is_refused() {
     let cluster = cluster_of(3, "256MiB", 128);
+    // A forecast leaves out its moves, which begin after a minute.
+    cluster.ok(&words("balancer off"));
     for host in ["n1", "n2", "n3"] {
         cluster.ok(&["osd", "create", "--size", "64MiB", "--host", host]);
     }
