@@ -3,7 +3,7 @@
 import { ask } from './api.js';
 import { draw, h } from './draw.js';
 import { own } from './own.js';
-import { words } from './parts.js';
+import { may, words } from './parts.js';
 import { SCREENS } from './screens.js';
 import { badge, health } from './status.js';
 import { taskPanel } from './tasks.js';
@@ -83,7 +83,10 @@ function warn() {
 }
 
 /** Whether somebody may see something of a screen. @param {import('./screens.js').Screen} screen */
-const isOpen = ({ sees }) => !data.me || data.me.sees.includes(sees);
+function isOpen({ sees, isUnfiltered }) {
+  if (!data.me) return true;
+  return isUnfiltered ? data.me.sees.includes('/') || may(data.me, sees) : data.me.sees.includes(sees);
+}
 
 function menu() {
   const shown = SCREENS.filter((screen) => !screen.partOf && isOpen(screen));

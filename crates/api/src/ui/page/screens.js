@@ -4,8 +4,8 @@ import { h } from './draw.js';
 
 /** What is needed is asked for every two seconds, what is `slow` twice a minute. A screen that is a part of another one is not in the menu.
  * @typedef {string[] | ((query: URLSearchParams) => string[])} Needs
- * `sees` is the part of the cluster of which somebody must see something.
- * @typedef {{ path: string, name: string, sees: string, needs: Needs, slow?: Needs, partOf?: string,
+ * `sees` is the part of the cluster of which somebody must see something, or all if the screen `isUnfiltered`.
+ * @typedef {{ path: string, name: string, sees: string, isUnfiltered?: boolean, needs: Needs, slow?: Needs, partOf?: string,
  *   view: (data: any, query: URLSearchParams) => any[] }} Screen */
 
 /** A view whose files are loaded when it is first shown. @param {string} name that of its file and its function @returns {Screen['view']} */
@@ -39,7 +39,7 @@ export const SCREENS = [
     view: later('machine') },
   { path: '/storage', name: 'Pools and images', sees: '/pools', needs: ['status', 'pools'], slow: ['df'], view: later('storage') },
   { path: '/image', name: 'Image', sees: '/pools', needs: ['status'], partOf: '/storage', view: later('image') },
-  { path: '/iscsi', name: 'iSCSI', sees: '/pools', needs: ['status', 'iscsi'], view: later('iscsi') },
+  { path: '/iscsi', name: 'iSCSI', sees: '/pools', isUnfiltered: true, needs: ['status', 'iscsi'], view: later('iscsi') },
   { path: '/backups', name: 'Backups', sees: '/vms', needs: CLUSTER, view: later('backups') },
   { path: '/rules', name: 'HA', sees: '/vms', needs: CLUSTER, view: later('rules') },
   { path: '/figures', name: 'Metrics', sees: '/', needs: ['status'], view: later('figures') },
