@@ -1,6 +1,6 @@
 """Makes the calls of ceph-csi for a volume, its clone, its snapshot and a restore, and deletes them in every order.
 
-usage: csi.py CLIENT POOL NAMESPACE
+usage: csi.py CLIENT POOL NAMESPACE FIRST, which takes the orders that begin with FIRST
 """
 
 import itertools
@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import rados
 import rbd
 
-client, pool, namespace = sys.argv[1:]
+client, pool, namespace, first = sys.argv[1:]
 FEATURES = rbd.RBD_FEATURE_LAYERING | rbd.RBD_FEATURE_DEEP_FLATTEN
 
 
@@ -62,4 +62,5 @@ KINDS = ["source", "clone", "snapshot", "restore"]
 with rados.Rados(conffile="", rados_id=client) as cluster, cluster.open_ioctx(pool) as ioctx:
     ioctx.set_namespace(namespace)
     with ThreadPoolExecutor(8) as threads:
-        assert len(list(threads.map(run, itertools.count(), itertools.permutations(KINDS)))) == 24
+        runs = [threads.submit(run, *it) for it in enumerate(itertools.permutations(KINDS)) if it[1][0] == first]
+        assert len([it.result() for it in runs]) == 6

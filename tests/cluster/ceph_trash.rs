@@ -22,7 +22,11 @@ fn trash(client: &CephClient, image: &str) -> String {
 fn ceph_csi_deletes_a_volume_its_clone_its_snapshot_and_a_restore_in_every_order() {
     let cluster = ceph::cluster();
     let client = tenant(&cluster);
-    client.ok(concat!("/usr/bin/python3 ", env!("CARGO_MANIFEST_DIR"), "/tests/ceph/csi.py kube vms k"));
+    // On a busy machine, all orders together take longer than one command may.
+    for first in ["source", "clone", "snapshot", "restore"] {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ceph/csi.py");
+        client.ok(&format!("/usr/bin/python3 {script} kube vms k {first}"));
+    }
     // There are about a hundred, so on a busy machine only each one's end can have a deadline.
     let tasks = || client.json("ceph rbd task list").as_array().unwrap().len();
     while let left @ 1.. = tasks() {
