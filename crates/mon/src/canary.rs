@@ -31,5 +31,7 @@ cairn_types::canaries! {
         RepairDownsServing,
         /// The preferred room goes on although it lacks the newest writes.
         PreferredRoomAlwaysWins,
+        /// Marks silent OSDs down as soon as ever, although they keep returning on many machines.
+        IgnoresOverload,
     }
 }

@@ -449,6 +449,25 @@ fn an_osd_that_is_kept_down_for_flapping_comes_back_when_it_is_needed() {
 }
 
 #[test]
+fn osds_that_are_slow_on_all_machines_stay_up_and_one_that_hangs_does_not() {
+    let mut story = Story::of(Shape { busy_ms: 100_000, ..cluster() });
+    for n in 0..12 {
+        let pause = Step::Pause { process: Proc::Osd(osd(n % 4)), for_ms: 4_000 };
+        story = story.at(5_000 + 5_000 * u64::from(n), pause);
+    }
+    let story = story.at(70_000, Step::Pause { process: Proc::Osd(osd(0)), for_ms: 25_000 });
+    let downs = |figures: &Figures, seconds: std::ops::Range<u64>| {
+        figures.moves.iter().filter(|(at, _, is_up)| !is_up && seconds.contains(&(at.0 / 1_000_000))).count()
+    };
+    let canary = Some(Canary::Placement(cairn_mon::Canary::IgnoresOverload));
+    let unaware = run_story(1, story.shape.clone(), story.plan.clone(), canary, None).figures;
+    assert!(downs(&unaware, 25..70) >= 6, "{:?}", unaware.moves);
+    story.ends_well_after(|figures| {
+        assert_eq!((downs(figures, 25..89), downs(figures, 89..95)), (0, 1), "{:?}", figures.moves);
+    });
+}
+
+#[test]
 fn an_acting_set_that_changes_under_a_write() {
     let mut story = Story::of(cluster());
     for n in 0..10 {

@@ -9,6 +9,19 @@ pub const REPORT_LIFETIME_MS: u64 = 10_000;
 /// broken network must not be able to mark the rest of the cluster down.
 pub const REPORTER_HOSTS: usize = 2;
 
+/// Time within which a silent OSD must return for a false alarm, and within which such alarms are counted together.
+pub const FALSE_ALARM_MS: u64 = 15_000;
+
+/// Number of hosts with false alarms that shows an overloaded cluster. Fewer may just be faulty, and their OSDs are
+/// kept down for flapping.
+pub const OVERLOAD_HOSTS: usize = 3;
+
+/// Silence after which a report counts in an overloaded cluster. Ceph always waits as long.
+pub const OVERLOAD_GRACE_MS: u64 = 20_000;
+
+/// Time for which a cluster counts as overloaded.
+pub const OVERLOAD_MS: u64 = 300_000;
+
 /// Time without a beacon after which an OSD is marked down: six beacons lost in a row.
 pub const BEACON_GRACE_MS: u64 = 60_000;
 

@@ -78,6 +78,45 @@ fn silence_counts_from_the_grace_on() {
 }
 
 #[test]
+fn silence_must_last_longer_after_false_alarms_on_three_hosts() {
+    let (short, unanswered) = (Evidence::Silence { for_ms: 2_500 }, Evidence::Unanswered { for_ms: 1_000 });
+    // Each OSD fails a pause after the one before, and is down for some time. The last one is back at 100 s.
+    let after = |osds: [i32; 3], evidence: Evidence, pause_ms: u64, down_ms: u64| {
+        let mut court = Court::new(&["n1", "n2", "n3", "n3", "n4", "n5", "n6"]);
+        let mut now_ms = 100_000 - 3 * (pause_ms + down_ms);
+        for osd in osds {
+            now_ms += pause_ms;
+            court.hear(4, osd, evidence, now_ms);
+            assert_eq!(court.hear(5, osd, evidence, now_ms), Verdict::Dead);
+            let up_from = court.cluster.osd(osd).up_from;
+            court.ok(Request::Leader(LeaderCommand::OsdFailed { osd: OsdId(osd), up_from }), now_ms);
+            now_ms += down_ms;
+            court.ok(boot(osd, 2), now_ms);
+        }
+        court
+    };
+    for (osds, evidence, pause_ms, down_ms) in [
+        ([1, 2, 3], short, 0, 1_000),
+        ([0, 1, 2], short, 7_000, 1_000),
+        ([0, 1, 2], short, 0, 15_001),
+        ([0, 1, 2], Evidence::Refused, 0, 1_000),
+        ([0, 1, 2], unanswered, 0, 1_000),
+    ] {
+        let verdict = after(osds, evidence, pause_ms, down_ms).hear(4, 6, short, 100_000);
+        assert_eq!(verdict, WAITING, "{osds:?} {evidence:?} {pause_ms} {down_ms}");
+    }
+    for (evidence, now_ms, verdict) in [
+        (Evidence::Silence { for_ms: 19_999 }, 399_999, Verdict::Ignored),
+        (Evidence::Silence { for_ms: 20_000 }, 100_000, WAITING),
+        (Evidence::Refused, 100_000, WAITING),
+        (unanswered, 100_000, WAITING),
+        (short, 400_000, WAITING),
+    ] {
+        assert_eq!(after([0, 1, 2], short, 0, 1_000).hear(4, 6, evidence, now_ms), verdict, "{evidence:?}");
+    }
+}
+
+#[test]
 fn a_machine_that_acknowledges_nothing_counts_as_dead_sooner() {
     let mut court = Court::new(&["n1", "n2", "n3"]);
     let unanswered = |for_ms| Evidence::Unanswered { for_ms };

@@ -96,6 +96,8 @@ pub(super) struct Rules<'a> {
     pub map: &'a OsdMap,
     pub hosts: &'a Hosts,
     pub grace_ms: u64,
+    /// The silence that counts: `grace_ms`, or more in an overloaded cluster.
+    pub silence_ms: u64,
     /// Whether the minimum ratio of OSDs that are up allows marking another one down.
     pub may_lose_one: bool,
     /// The room that goes on if the two lose each other.
@@ -150,7 +152,7 @@ impl Reports {
                 }
                 return Verdict::Ignored;
             }
-            Evidence::Silence { for_ms } if for_ms < rules.grace_ms => return Verdict::Ignored,
+            Evidence::Silence { for_ms } if for_ms < rules.silence_ms => return Verdict::Ignored,
             Evidence::Unanswered { for_ms } if for_ms < rules.unanswered_ms() => return Verdict::Ignored,
             Evidence::DiskHangs { .. } => {
                 self.own.insert(target, (evidence, at_ms + REPORT_LIFETIME_MS));
@@ -182,6 +184,11 @@ impl Reports {
         let reporters: Vec<_> = case.reporters.keys().take(REPORTERS_NAMED).map(OsdId::to_string).collect();
         let more = if case.reporters.len() > REPORTERS_NAMED { " and others" } else { "" };
         Some(format!("{}, as reported by {}{more}", case.evidence, reporters.join(", ")))
+    }
+
+    /// Whether the last report about an OSD was of silence.
+    pub fn is_silent(&self, target: OsdId) -> bool {
+        self.cases.get(&target).is_some_and(|case| matches!(case.evidence, Evidence::Silence { .. }))
     }
 
     /// Whether a report of `reporter` about `target` holds.

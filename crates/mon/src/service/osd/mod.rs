@@ -14,7 +14,7 @@
 //! | two rooms | `stretch` |
 //! | full maps, increments, trimming; numbers of OSDs up and in | `history`, `counts` |
 //! | selection of maps for a subscriber | `subscription` |
-//! | failure reports, down → out | `failure`, `watch` |
+//! | failure reports, down → out | `failure`, `overload`, `watch` |
 //! | slow disks; OSDs kept down because of them; placement groups with copies to spare | `slow`; `quarantine`; `redundancy` |
 //! | PGs that have lost all replicas | `loss` |
 //! | erasure codes; holders of shards | `shards` |
@@ -31,6 +31,7 @@ mod failure;
 mod health;
 mod history;
 mod loss;
+mod overload;
 mod pg;
 mod pool;
 mod quarantine;

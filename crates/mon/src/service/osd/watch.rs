@@ -4,6 +4,7 @@
 use super::command::{in_share, up_share};
 use super::failure::{Hosts, Reports, Rules};
 use super::limits::MAX_TRIM_PER_TRANSACTION;
+use super::overload::Overload;
 use super::slow::{SlowDisk, Spell};
 use super::timing::{
     BEACON_GRACE_MS, EPOCHS_KEPT_MIN, LAST_ROOM_OUT_MS, MGR_DEAF_AFTER_MS, QUARANTINE_AFTER_MS,
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
     reports: Reports,
+    overload: Overload,
     /// For each OSD that is up: its incarnation and when it last sent a message, in milliseconds.
     last_seen: BTreeMap<OsdId, (Epoch, u64)>,
     /// For each OSD that is down: the epoch in which it went down, and when this leader noticed or, if later,
@@ -57,6 +59,11 @@ impl Observe for Watch {
         for (&osd, before, info) in self.osds.changes(&map.osds) {
             if before.is_some_and(|info| info.up) != info.is_some_and(|info| info.up) {
                 self.moved = (map.epoch, at);
+                if map.is_up(osd) {
+                    self.overload.booted(osd, &self.hosts.topology.host(osd), at);
+                } else if self.reports.is_silent(osd) {
+                    self.overload.silenced(osd, at);
+                }
             }
             let run = |up: bool| info.filter(|info| info.up == up);
             note(&mut self.last_seen, osd, run(true).map(|info| (info.up_from, at)));
@@ -120,7 +127,8 @@ impl Watch {
         if let Some((_, last_seen)) = self.last_seen.get_mut(&report.reporter) {
             *last_seen = ms(now);
         }
-        let verdict = self.reports.take(report, rules(state, &self.hosts, self.winner), ms(now));
+        let verdict =
+            self.reports.take(report, rules(state, &self.hosts, self.winner, &self.overload, now), ms(now));
         let dead = LeaderCommand::OsdFailed { osd: report.target, up_from: report.up_from };
         (verdict, (verdict == Verdict::Dead).then_some(Request::Leader(dead)))
     }
@@ -147,9 +155,9 @@ impl Watch {
         now: Steady,
     ) -> Option<PathReport> {
         let FailureReport { reporter, target, up_from, evidence } = *report;
-        let Rules { map, grace_ms, .. } = rules(state, &self.hosts, self.winner);
+        let Rules { map, silence_ms, .. } = rules(state, &self.hosts, self.winner, &self.overload, now);
         let is_lasting = match evidence {
-            Evidence::Silence { for_ms } => for_ms >= 2 * grace_ms,
+            Evidence::Silence { for_ms } => for_ms >= 2 * silence_ms,
             other => other == Evidence::Refused,
         };
         let is_meant = map.osds.get(&target).is_some_and(|info| info.up && info.up_from == up_from);
@@ -205,7 +213,7 @@ impl Watch {
 
     fn find_dead(&mut self, state: &ClusterState, now: Steady, due: &mut Due) {
         let map = state.osd_map();
-        let rules = rules(state, &self.hosts, self.winner);
+        let rules = rules(state, &self.hosts, self.winner, &self.overload, now);
         let mut dead = self.reports.sweep(rules, ms(now));
         if let Some(end) = self.reports.next_end_ms() {
             due.reached(end, now);
@@ -323,12 +331,20 @@ fn is_serviced(node: Option<&NodeInfo>) -> bool {
     node.is_some_and(|node| node.maintenance_since.is_some())
 }
 
-fn rules<'a>(state: &'a ClusterState, hosts: &'a Hosts, winner: Option<usize>) -> Rules<'a> {
+fn rules<'a>(
+    state: &'a ClusterState,
+    hosts: &'a Hosts,
+    winner: Option<usize>,
+    overload: &Overload,
+    now: Steady,
+) -> Rules<'a> {
+    let grace_ms = state.config().of_monitors("osd_heartbeat_grace_ms");
     let (up, of, min_up) = up_share(state.osd_map(), state.osd_maps().counts(), state.config());
     Rules {
         map: state.osd_map(),
         hosts,
-        grace_ms: state.config().of_monitors("osd_heartbeat_grace_ms"),
+        grace_ms,
+        silence_ms: overload.silence_ms(grace_ms, ms(now)),
         may_lose_one: min_up.reached_by(up, of),
         winner: state.osd_map().stretch.as_deref().zip(winner).map(|(stretch, room)| &stretch.rooms[room]),
     }
